@@ -20,6 +20,7 @@ class AtomixError(Exception):
         self.code = code
         """The HTTP API's error code, such as `"forbidden"`, or `None` if the error has no code."""
         self._is_shortage = code == "full"
+        self._is_too_large = False
 
 
 class NotDone(AtomixError):

@@ -42,6 +42,10 @@ class Grants:
         self._time_limits = TimeLimits(transport)
         self._is_closed = False
 
+    def open_sessions(self) -> list[Session]:
+        """Safe to call from any thread."""
+        return [session for session in self._sessions if not session.is_ended]
+
     def acquire(self, holding: Holding, timeout: float) -> Job[bool]:
         """Returns a job that waits for the grant, and reports whether it was acquired within `timeout`.
 
@@ -143,7 +147,7 @@ class Grants:
     async def _place(self, holding: Holding, deadline: float) -> Session:
         """Reserves the holding's slot in a session that has it free, opening a new session if necessary."""
         while True:
-            self._sessions = [session for session in self._sessions if not session.is_ended]
+            self._sessions = self.open_sessions()
             for session in self._sessions:
                 if holding.slot not in session.holdings and len(session.holdings) < SESSION_GRANTS:
                     session.holdings[holding.slot] = holding
@@ -274,7 +278,7 @@ class Grants:
         self._is_closed = True
         for holding in self._waiting:
             self.abandon(holding)
-        sessions = [session for session in self._sessions if not session.is_ended]
+        sessions = self.open_sessions()
         for session in sessions:
             for holding in session.holdings.values():
                 if holding.is_spent:
@@ -285,4 +289,4 @@ class Grants:
         reports = [it.returning for session in sessions for it in session.holdings.values() if it.slot.take]
         if pending := [task for task in (self._opening, *reports) if task]:
             await asyncio.wait(pending, timeout=CLOSING_TIME)
-        await asyncio.gather(*(session.close() for session in self._sessions if not session.is_ended))
+        await asyncio.gather(*(session.close() for session in self.open_sessions()))

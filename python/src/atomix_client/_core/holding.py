@@ -8,6 +8,7 @@ import uuid
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
+from .._telemetry import counter
 from .._time import now
 from . import native
 from .loop import log, post
@@ -21,6 +22,8 @@ ROUTES = {
     "membership": "groups/members",
     "task": "tasks/take",
 }
+
+_count_loss = counter("atomix_client_grants_lost_total", "Locks, tasks and other grants that were lost.")
 
 
 class Slot(NamedTuple):
@@ -60,6 +63,8 @@ class Holding:
         """Whether the grant is lost when `kept_until` passes. Otherwise, only the cluster can end it."""
         self.verdict: str | None = None
         """The cause of the loss, such as `withdrawn`, if the cluster reported it in a still-open session."""
+        self.reason: str | None = None
+        """The metrics' name for the cause of the loss, or `None` if the application itself caused it."""
         self.is_ended = False
         self.is_completing = False
         """Whether a transaction may have completed the task."""
@@ -100,7 +105,10 @@ class Holding:
                 stall = (
                     "no server responded, the process was paused, or a C extension held the GIL for too long"
                 )
-                self.lose(f"it expired {late:.1f} s ago without a renewal: {self.obstacle or stall}")
+                self.lose(
+                    f"it expired {late:.1f} s ago without a renewal: {self.obstacle or stall}",
+                    reason="lapsed",
+                )
             return self._loss
 
     def valid_for(self) -> float:
@@ -117,11 +125,12 @@ class Holding:
                 self.obstacle = None
             self.grant = {**self.grant, **grant}
 
-    def lose(self, cause: str, verdict: str | None = None) -> None:
+    def lose(self, cause: str, verdict: str | None = None, *, reason: str | None = None) -> None:
         with self._lock:
             if self._loss is None and not self.is_ended:
                 self._loss = cause
                 self.verdict = verdict
+                self.reason = verdict or reason
                 post(self._announce)
 
     def end(self) -> None:
@@ -172,3 +181,5 @@ class Holding:
         self.on_loss()
         if self.grant:
             log.warning("lost %s: %s", self, self._loss)
+            if self.reason:
+                _count_loss(1, {"reason": self.reason})

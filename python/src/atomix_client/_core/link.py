@@ -4,10 +4,12 @@ import asyncio
 import atexit
 import os
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from weakref import WeakSet, finalize
 
 from .._errors import Closed, Unavailable
+from .._telemetry import Labels, gauge
 from .._time import now
 from . import native
 from .feed import Feed
@@ -105,11 +107,25 @@ def _hang_up(by_process: dict[int, Connection]) -> None:
 _connections: WeakSet[Connection] = WeakSet()
 
 
+def _open_connections() -> list[Connection]:
+    while True:
+        # Another thread may create a client during the iteration.
+        with suppress(RuntimeError):
+            return [it for it in _connections if it.pid == os.getpid() and not it.transport.is_closed]
+
+
+def _count_sessions() -> list[tuple[int, Labels]]:
+    states = [session.is_suspended for it in _open_connections() for session in it.grants.open_sessions()]
+    return [(states.count(False), {"state": "connected"}), (states.count(True), {"state": "suspended"})]
+
+
+gauge("atomix_client_sessions", "The sessions of this process, by their state.", _count_sessions)
+
+
 @atexit.register
 def _close_all() -> None:
     """Closes all clients at exit, so that waiters don't have to wait for the sessions to expire."""
-    own = [it for it in _connections if it.pid == os.getpid() and not it.transport.is_closed]
-    closings = [(connection.close(), native.Lock()) for connection in own]
+    closings = [(connection.close(), native.Lock()) for connection in _open_connections()]
     for job, finished in closings:
         finished.acquire()
         job.start(finished.release)

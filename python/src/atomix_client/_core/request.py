@@ -187,6 +187,7 @@ class Request:
         error = self.failure(kind, reply.detail, reply.code)
         if reply.code == "refused" and _FULL_QUEUE.fullmatch(reply.detail):
             error._is_shortage = True
+        error._is_too_large = reply.status in (413, 414, 431)
         return error
 
 

@@ -6,6 +6,7 @@ from contextlib import suppress
 from typing import Any
 
 from .._errors import AtomixError, Denied
+from .._telemetry import is_measuring
 from .._time import now
 from .holding import ROUTES, Holding, Slot
 from .loop import spawn
@@ -21,7 +22,7 @@ class Session:
         self._transport = transport
         self._id: str = opened.data["session"]
         self.validity: float = opened.data["valid_for_ms"] / 1000
-        self.valid_until = opened.sent + self.validity
+        self.valid_until: float = opened.sent + self.validity
         self.is_ended = False
         self.holdings: dict[Slot, Holding] = {}
         """The holding in each slot.
@@ -31,6 +32,14 @@ class Session:
         """
         self._last_use = now()
         spawn(self._keep_alive())
+
+    @property
+    def is_suspended(self) -> bool:
+        """Whether a renewal is overdue by more than one attempt. Safe to read from any thread."""
+        return now() > self._renewal_time() + min(ATTEMPT_TIME, self.validity / 5)
+
+    def _renewal_time(self) -> float:
+        return self.valid_until - self.validity * 2 / 3
 
     def request(
         self,
@@ -67,6 +76,9 @@ class Session:
         )
         if kind != "membership":
             request.headers["Idempotency-Key"] = take or holding.key
+        if take and is_measuring():
+            # This asks how long the task has waited, which costs the server a read.
+            request.headers["Prefer"] = "timing"
         return request
 
     def forget(self, holding: Holding) -> None:
@@ -132,7 +144,7 @@ class Session:
 
     async def _keep_alive(self) -> None:
         while not self.is_ended:
-            until_due = self.valid_until - self.validity * 2 / 3 - now()
+            until_due = self._renewal_time() - now()
             if until_due > 0:
                 await asyncio.sleep(min(1, until_due))
             elif not self.holdings and now() > self._last_use + self.validity:
@@ -182,14 +194,14 @@ class Session:
             stray.grant = grants[slot]
             self.give_back(stray)
 
-    def _end(self, cause: str) -> None:
+    def _end(self, cause: str, reason: str | None = "session_ended") -> None:
         self.is_ended = True
         for holding in self.holdings.values():
             if holding.grant:
-                holding.lose(cause)
+                holding.lose(cause, reason=reason)
 
     async def close(self) -> None:
         """Closes the session, which releases its grants. If the request fails, the session will expire."""
-        self._end("its client was closed")
+        self._end("its client was closed", reason=None)
         with suppress(AtomixError):
             await self._transport.send(self.request("DELETE", "sessions/current"), now() + CLOSING_TIME, 1)

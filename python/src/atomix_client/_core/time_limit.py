@@ -34,7 +34,7 @@ class _Limit(NamedTuple):
         # Delay the release until the cluster has also seen the limit pass. An earlier release wouldn't use up
         # an attempt.
         self.task.return_delay = max(0, self.reached_at - now()) + 1
-        self.task.lose(f"it reached the queue's time limit of {self.seconds:g} s")
+        self.task.lose(f"it reached the queue's time limit of {self.seconds:g} s", reason="lapsed")
 
 
 def _sequence(task: Holding) -> tuple[str, str | int]:

@@ -223,7 +223,9 @@ class Transport:
         endpoint = self._endpoints[url]
         target = endpoint.prefix + request.target
         if len(target) > TARGET_BYTES:
-            raise request.failure(NotDone, "the path or key is too long to fit in a URL")
+            too_long = request.failure(NotDone, "the path or key is too long to fit in a URL")
+            too_long._is_too_large = True
+            raise too_long
         identity = request.identity = self._identity(request)
         headers = [("Host", endpoint.authority), *_HEADERS, *request.headers.items()]
         if identity.token:

@@ -11,7 +11,6 @@ from .._core.link import Link
 from .._core.protection import GrantScope
 from .._records import Contender, Leader, Member
 from .._time import Duration
-from . import _bridge
 from ._grant import Claim, Grant, Guard
 from ._handle import Handle
 from ._rejoining import RejoiningMembership
@@ -200,7 +199,7 @@ class Membership(Grant, Generic[V]):
         """
         self.check()
         body = {**self._holding.body, "data": self._codec.encode(data)}
-        _bridge.run(self._grants.amend(self._holding, "PUT", "groups/members", {}, body))
+        self._call(self._grants.amend(self._holding, "PUT", "groups/members", {}, body))
         self.check()
 
 

@@ -7,17 +7,19 @@ from collections.abc import Callable
 from typing import Generic, TypeVar
 
 from .._core.blocks import Blocks
-from .._core.holding import Holding
+from .._core.holding import ROUTES, Holding
 from .._core.job import Job
 from .._core.link import Link
 from .._core.loop import happens
 from .._core.protection import FENCE, GrantScope
 from .._errors import Lost, NotAcquired
+from .._measuring import TimedCall
 from .._time import Duration, seconds
 from . import _bridge
 from ._handle import Handle
 
 G = TypeVar("G", bound="Grant")
+T = TypeVar("T")
 F = TypeVar("F", bound="Fenceable")
 
 
@@ -115,7 +117,7 @@ class Grant:
         """
         if not (self._holding.is_inherited or self._holding.is_ended):
             self._grants.abandon(self._holding)
-            _bridge.run(self._grants.returned(self._holding))
+            self._call(self._grants.returned(self._holding))
 
     def __enter__(self: G) -> G:
         if self._interruption:
@@ -154,9 +156,15 @@ class Grant:
     def _lost(self) -> Lost:
         return Lost(f"lost {self._holding}: {self._holding.loss() or 'it was already released'}")
 
+    def _call(self, job: Job[T]) -> T:
+        with TimedCall(ROUTES[self._holding.slot.kind]):
+            return _bridge.run(job)
+
     def _acquire(self, timeout: Duration | None) -> bool:
+        # A wait for another holder or for a task would hide the cluster's latency, so don't measure it.
+        run = _bridge.run if seconds(timeout) else self._call
         try:
-            return _bridge.run(self._grants.acquire(self._holding, seconds(timeout)))
+            return run(self._grants.acquire(self._holding, seconds(timeout)))
         except BaseException:
             # The grant may have arrived at the same moment as the exception, so release it.
             self._grants.abandon(self._holding)

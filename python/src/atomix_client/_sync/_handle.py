@@ -10,13 +10,15 @@ from .._core.protection import Protection, check_outside_transaction
 from .._core.request import Reply, Request
 from .._core.settings import full_path
 from .._errors import Fenced, Lost
+from .._measuring import TimedCall
 from . import _bridge
 
 T = TypeVar("T")
 
 
 def read(link: Link, request: Request) -> Reply:
-    return _bridge.run(link.local.transport.call(request))
+    with TimedCall(request.route):
+        return _bridge.run(link.local.transport.call(request))
 
 
 def write(link: Link, request: Request, parse: Callable[[Reply], T]) -> T:

@@ -7,7 +7,7 @@ conditions.
 
 import re
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from .._carry import Original
 from .._codec import Codec, V
@@ -20,6 +20,9 @@ from .._records import Deferred
 from .._tagged import dumps, tag
 from ._grant import Guard, fence_of
 from ._handle import Handle, nothing, read, write
+
+if TYPE_CHECKING:
+    from ._attempt import Attempt
 
 Part = dict[str, Any]
 
@@ -59,8 +62,10 @@ class Transaction:
         """For each value that a 0.1.6 server sent, a condition that fails if a `null` stood for infinity."""
         self._conditions: list[Part] = []
         self._effects: list[Part] = []
+        self._untraced: dict[int, Part] = {}
+        """The submissions that we added trace headers to, as they would be without them, by position."""
         self._results: list[Any] = []
-        self._attempts: list[Guard] = []
+        self._attempts: list[Attempt[Any]] = []
         self._is_over = False
 
     def require_held(self, guard: Guard) -> None:
@@ -99,6 +104,16 @@ class Transaction:
         conditions = self._seen + self._conditions
         if not (conditions or self._effects):
             return None
+        try:
+            return self._send(conditions)
+        except NotDone as error:
+            if not (error._is_too_large and self._untraced):
+                raise
+        # Tracing must not make a transaction fail.
+        self._effects = [self._untraced.get(at, effect) for at, effect in enumerate(self._effects)]
+        return self._send(conditions)
+
+    def _send(self, conditions: list[Part]) -> int | None:
         request = Request(
             "POST",
             "transactions",
@@ -136,7 +151,7 @@ class Transaction:
         if any(effect["op"] == "tasks submit" for effect in self._effects):
             note_submission()
         for attempt in self._attempts:
-            attempt._grants.completed(attempt._holding)
+            attempt._note_commit()
         version: int | None = reply.data["version"]
         return version
 
@@ -171,6 +186,11 @@ class Transaction:
     def _require(self, condition: Part) -> None:
         self._check_open()
         self._conditions.append(condition)
+
+    def _add_trace(self, headers: dict[str, str]) -> None:
+        """Replaces the headers of the submission that was just added with ones that include its trace."""
+        self._untraced[len(self._effects) - 1] = self._effects[-1]
+        self._effects[-1] = self._effects[-1] | {"headers": headers}
 
     def _add(self, effect: Part, parse: Callable[[Any], V]) -> Deferred[V]:
         self._check_open()

@@ -152,6 +152,7 @@ class Worker(Generic[V]):
         if self._is_stopping:
             attempt.release()
             return
+        attempt._start_measuring()
         try:
             with attempt:
                 # Decode the payload first, so that an undecodable task fails before the handler has any side

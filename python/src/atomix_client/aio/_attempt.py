@@ -11,9 +11,9 @@ from .._core.loop import log
 from .._core.protection import check_outside_transaction
 from .._errors import AtomixError, NotDone
 from .._failure import describe
+from .._measuring import AttemptMeter
 from .._records import Dead, Retry
 from .._time import Duration, milliseconds, now, seconds
-from . import _bridge
 from ._grant import Guard
 from ._handle import Handle
 from ._transaction import Transaction, Within
@@ -44,12 +44,16 @@ class Attempt(Guard, Generic[V]):
 
     A queue that allows only one attempt must never run a handler twice. On such a queue, a task becomes dead
     if its handler fails for any reason.
+
+    If your application uses OpenTelemetry, each attempt has a span that starts a new trace and links to the
+    submitter's span. It is the current span inside a handler, or inside the attempt's `with` block.
     """
 
     def __init__(self, queue: Handle, codec: Codec[V]) -> None:
         super().__init__(queue._link, Holding("task", queue.path))
         self._queue = queue
         self._codec = codec
+        self._meter = AttemptMeter(queue.path)
         self._has_begun = False
         self._scope: HandlerScope | None = None
         self._is_postponed_for_space = False
@@ -112,7 +116,7 @@ class Attempt(Guard, Generic[V]):
             raise ValueError("`by` must be more than zero: to give the task up, call `release` or `fail`")
         query = {"grant": self._holding.grant["grant"], "by_ms": milliseconds(by)}
         sent = now()
-        await _bridge.run(self._grants.amend(self._holding, "POST", "tasks/extend", query))
+        await self._call(self._grants.amend(self._holding, "POST", "tasks/extend", query))
         if self._scope:
             self._scope.note_extension(sent, seconds(by))
 
@@ -132,9 +136,10 @@ class Attempt(Guard, Generic[V]):
         check_outside_transaction(self._link, "this completion of a task")
         if self._holding.is_completing:
             # If the transaction committed, the release has no effect. Otherwise, it prevents a late commit.
-            await super().release()
+            await self._give_back("canceled")
         else:
-            await _bridge.run(self._grants.report(self._holding, "done"))
+            with self._meter.reporting("done"):
+                await self._call(self._grants.report(self._holding, "done"))
 
     async def fail(self, error: Exception | str) -> None:
         """Reports that this attempt failed.
@@ -157,7 +162,8 @@ class Attempt(Guard, Generic[V]):
             body["retry"] = False
         elif isinstance(error, Retry):
             body["retry_after_ms"] = error._after_ms
-        await _bridge.run(self._grants.report(self._holding, "fail", body))
+        with self._meter.reporting("failed" if self._has_begun else "unreadable"):
+            await self._call(self._grants.report(self._holding, "fail", body))
 
     async def release(self) -> None:
         """Returns the task to the queue without using up an attempt.
@@ -166,11 +172,28 @@ class Attempt(Guard, Generic[V]):
         """
         if not (self._holding.is_ended or self._holding.loss()):
             self._holding.is_spent = False
-        await super().release()
+        await self._give_back("canceled")
 
     def within(self, transaction: Transaction) -> "AttemptWithin":
         """Returns a handle that can complete this task as part of `transaction`."""
         return AttemptWithin(transaction, self)
+
+    async def __aenter__(self) -> "Attempt[V]":
+        await super().__aenter__()
+        self._meter.enter()
+        return self
+
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        try:
+            await super().__aexit__(kind, error, traceback)
+        finally:
+            if not self._holding.is_inherited:
+                self._meter.leave()
+
+    async def _give_back(self, result: str) -> None:
+        if not self._holding.is_inherited:
+            self._meter.finish("lost" if self._holding.loss() and self._holding.reason else result)
+        await super().release()
 
     async def _leave(self, error: BaseException | None) -> None:
         if self._holding.is_ended:
@@ -178,18 +201,26 @@ class Attempt(Guard, Generic[V]):
         if error is None:
             await self.done()
         elif self._holding.loss() or not isinstance(error, Exception):
-            await super().release()
+            await self._give_back("canceled")
         elif self._is_spared(error):
             self._is_postponed_for_space = self._has_begun
             # The HTTP API can't postpone a task, and a released task is due immediately, so hold on to the
             # task for a while before releasing it.
             self._holding.return_delay = min(_POSTPONEMENT, self.valid_for / 2)
-            await super().release()
+            await self._give_back("postponed" if self._has_begun else "unreadable")
         else:
             try:
                 await self.fail(error)
             except AtomixError as obstacle:
                 log.warning("couldn't record the failure of task %d at %s: %s", self.id, self.path, obstacle)
+
+    def _note_commit(self) -> None:
+        """Records that a transaction completed the task."""
+        self._grants.completed(self._holding)
+        self._meter.finish("done")
+
+    def _start_measuring(self) -> None:
+        self._meter.start(self._holding.grant)
 
     def _begin(self) -> None:
         """Records that the task is being handed to the application's code."""

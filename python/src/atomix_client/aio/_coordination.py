@@ -10,7 +10,6 @@ from .._core.link import Link
 from .._core.protection import GrantScope
 from .._records import Contender, Leader, Member
 from .._time import Duration
-from . import _bridge
 from ._grant import Claim, Grant, Guard
 from ._handle import Handle
 from ._rejoining import RejoiningMembership
@@ -199,7 +198,7 @@ class Membership(Grant, Generic[V]):
         """
         self.check()
         body = {**self._holding.body, "data": self._codec.encode(data)}
-        await _bridge.run(self._grants.amend(self._holding, "PUT", "groups/members", {}, body))
+        await self._call(self._grants.amend(self._holding, "PUT", "groups/members", {}, body))
         self.check()
 
 

@@ -10,6 +10,7 @@ from .._core.job import STALLED, Job
 from .._core.link import Link
 from .._core.request import Poll, Reply, Request
 from .._errors import AtomixError, NotDone, ResultLost, Unavailable
+from .._measuring import Submission
 from .._records import Deferred, Outcome, QueueSettings, Submitted, Task, TaskCounts
 from .._signals import at_sigterm
 from .._time import Duration, limit, milliseconds, now, seconds
@@ -118,7 +119,8 @@ class TaskQueue(Handle, Generic[V]):
                 priority.
             group: The name of a task group. Tasks in the same group run one at a time, in the order in which
                 they were submitted.
-            headers: Metadata for the handler, such as a trace context.
+            headers: Metadata for the handler. If your application uses OpenTelemetry, the client adds
+                `traceparent` and `tracestate`, unless you set one of them or the task would get too large.
             keep_outcome: Whether to record the task's outcome, so that any client can `wait` for it.
 
         Returns:
@@ -131,6 +133,19 @@ class TaskQueue(Handle, Generic[V]):
         query = {"delay_ms": milliseconds(delay), **_options(priority, key, rerun, group, headers)}
         query["keep_outcome"] = keep_outcome or None
         data = self._codec.encode(task)
+        with Submission(self.path, headers) as submission:
+            traced = query | {"headers": submission.headers or None}
+            try:
+                submitted = await self._submit(traced, data)
+            except NotDone as error:
+                if not (error._is_too_large and submission.is_traced):
+                    raise
+                # Tracing must not make a submission fail.
+                submitted = await self._submit(query, data)
+            submission.note_id(submitted.id)
+            return submitted
+
+    async def _submit(self, query: dict[str, Any], data: Any) -> Submitted:
         wait = _WaitForSpace(self.path, self._link.settings.timeout)
         with submitting() as handlers:
             while True:
@@ -282,6 +297,7 @@ class TaskQueue(Handle, Generic[V]):
         attempt = Attempt(self, self._codec)
         if not await attempt._acquire(timeout):
             return None
+        attempt._start_measuring()
         attempt._begin()
         return attempt
 
@@ -485,12 +501,14 @@ class TaskQueueWithin(Within, Generic[V]):
             A `Deferred` that provides the `Submitted` result after the commit.
         """
         fields = timed("delay", milliseconds(delay or None)) | _options(priority, key, rerun, group, headers)
-        return self._defer(
-            "tasks submit",
-            lambda row: Submitted(int(row["id"]), row["added"]),
-            value=self._codec.encode(task),
-            **fields,
-        )
+        fields["value"] = self._codec.encode(task)
+        with Submission(self._path, headers) as submission:
+            result = self._defer(
+                "tasks submit", lambda row: Submitted(int(row["id"]), row["added"]), **fields
+            )
+            if submission.is_traced:
+                self._transaction._add_trace(submission.headers)
+        return result
 
     def cancel(self, id: int) -> Deferred[bool]:
         """Removes the waiting task with the given `id` when the transaction commits.

@@ -151,6 +151,7 @@ class Worker(Generic[V]):
         if self._is_stopping:
             await attempt.release()
             return
+        attempt._start_measuring()
         try:
             async with attempt:
                 # Decode the payload first, so that an undecodable task fails before the handler has any side
