@@ -9,10 +9,12 @@ from contextlib import ExitStack, closing
 from functools import cache
 from pathlib import Path
 from types import ModuleType
+from typing import Any
 
 import pytest
 
 from atomix_client import AsyncClient, Client
+from pytest_atomix._faults import Faults, InjectorProcess
 from tests.support.faces import for_threads
 from tests.support.relay import Relay
 from tests.support.servers import Dev, forget_environment
@@ -64,15 +66,39 @@ def dev() -> Iterator[Dev]:
         yield Dev(stack)
 
 
-@pytest.fixture
-def atomix(dev: Dev, face: str) -> Iterator[Client | AsyncClient]:
+def client_for(face: str, url: str, **options: Any) -> Iterator[Client | AsyncClient]:
     if face == "sync":
-        with Client(dev.url) as client:
+        with Client(url, **options) as client:
             yield client
     else:
-        other = AsyncClient(dev.url)
+        other = AsyncClient(url, **options)
         yield other
         asyncio.run(other.close())
+
+
+@pytest.fixture
+def atomix(dev: Dev, face: str) -> Iterator[Client | AsyncClient]:
+    yield from client_for(face, dev.url)
+
+
+@pytest.fixture(scope="session")
+def injector(dev: Dev) -> Iterator[InjectorProcess]:
+    with closing(InjectorProcess(dev.url)) as injector:
+        yield injector
+
+
+@pytest.fixture
+def far(injector: InjectorProcess, face: str) -> Iterator[Client | AsyncClient]:
+    """A client that `faults` affects. Its timeouts are too long for a test to wait them out."""
+    yield from client_for(face, injector.url, timeout=540, session_timeout=3600)
+
+
+@pytest.fixture
+def faults(injector: InjectorProcess, dev: Dev, far: object) -> Iterator[Faults]:
+    faults = Faults(injector, dev.url)
+    with faults.other:
+        yield faults
+        faults._undo()
 
 
 @pytest.fixture

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from atomix_client import Client, Dead
+from tests.support.pytest_project import run_pytest
 from tests.support.servers import ROOT, WAIT, Dev, read_line, running, until
 
 FILES = ["docs/guide/python.md", "README.md", "python/README.md"]
@@ -60,6 +61,13 @@ def test_the_commands_use_the_port_that_the_cluster_is_started_on() -> None:
     assert set(re.findall(r"--cluster 127.0.0.1:(\d+)", page)) == set(started)
 
 
+def test_the_fault_example_fails_without_its_fence(tmp_path: Path) -> None:
+    unfenced = PROGRAMS["faults"].replace(".fenced(guard)", "").replace("save_report", "save_unfenced")
+    output = run_pytest(tmp_path, PROGRAMS["faults"] + unfenced.replace("test_a_late", "test_an_unfenced"))
+    assert "1 failed, 1 passed in" in output and "assert 'late' == 'new'" in output, output
+    assert "FAILED test_user.py::test_an_unfenced" in output, output
+
+
 def install(source: str, folder: Path) -> Path:
     """Returns the interpreter of a new environment with the package and its newest dependencies."""
 
@@ -99,7 +107,7 @@ def test_a_new_installation_runs_the_programs(
             monkeypatch.delenv(name)
     python = install(source, tmp_path)
     left = dict(PROGRAMS)
-    (tmp_path / "test_user.py").write_text(left.pop("pytest") + USER_TESTS)
+    (tmp_path / "test_user.py").write_text(left.pop("pytest") + left.pop("faults") + USER_TESTS)
     for name in ("fastapi", "django"):
         (tmp_path / f"guide_{name}.py").write_text(left.pop(name))
     if source == "wheels":

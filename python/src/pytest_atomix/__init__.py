@@ -4,6 +4,8 @@ To use the server, add `atomix`, `async_atomix` or `atomix_url` to your test's p
 one server per pytest process, and delete all of its resources before each test that uses it. You must
 therefore open watches and views again in each test.
 
+To test how your application handles failures, add `atomix_faults`. See `Faults` for its methods.
+
 The fixtures need the `atomix` command, either from the `atomix_server` wheel or on the `PATH`. To use a
 different binary, set the `ATOMIX` environment variable to its path.
 
@@ -23,6 +25,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from ._faults import Faults, InjectorProcess
 from ._guard import Guard
 
 if TYPE_CHECKING:
@@ -30,8 +33,10 @@ if TYPE_CHECKING:
 
     from ._server import Server
 
+__all__ = ["Faults"]
 
 _shell_guard = Guard()
+_FAULTS = pytest.StashKey[Faults]()
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -75,6 +80,13 @@ def pytest_runtest_makereport() -> Generator[None, Any, None]:
         report.longrepr = violation
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_teardown(item: pytest.Item) -> None:
+    """Undoes the faults before any fixture is torn down, so that the application can shut down cleanly."""
+    if faults := item.stash.get(_FAULTS, None):
+        faults._undo()
+
+
 @pytest.fixture(scope="session")
 def _atomix_server() -> Iterator[Server]:
     from ._server import Server
@@ -83,8 +95,25 @@ def _atomix_server() -> Iterator[Server]:
         yield server
 
 
+@pytest.fixture(scope="session")
+def _atomix_injector(
+    _atomix_server: Server, request: pytest.FixtureRequest
+) -> Iterator[InjectorProcess | None]:
+    """Starts the proxy if any test needs it.
+
+    All tests then use the proxy's URL, because an application may keep its client from one test to the next.
+    """
+    if any("atomix_faults" in getattr(item, "fixturenames", ()) for item in request.session.items):
+        with closing(InjectorProcess(_atomix_server.url)) as injector:
+            yield injector
+    else:
+        yield None
+
+
 @pytest.fixture
-def atomix_url(_atomix_server: Server, monkeypatch: pytest.MonkeyPatch) -> str:
+def atomix_url(
+    _atomix_server: Server, _atomix_injector: InjectorProcess | None, monkeypatch: pytest.MonkeyPatch
+) -> str:
     """Provides the URL of an empty Atomix server.
 
     For the duration of the test, this fixture sets `ATOMIX_URL` and `ATOMIX_CLUSTER`, so that `Client()` and
@@ -104,9 +133,10 @@ def atomix_url(_atomix_server: Server, monkeypatch: pytest.MonkeyPatch) -> str:
     for name in list(os.environ):
         if name.startswith(("ATOMIX_TOKEN", "ATOMIX_TLS_", "ATOMIX_CLUSTER")):
             monkeypatch.delenv(name)
-    monkeypatch.setenv("ATOMIX_URL", _atomix_server.url)
+    url = (_atomix_injector or _atomix_server).url
+    monkeypatch.setenv("ATOMIX_URL", url)
     monkeypatch.setenv("ATOMIX_CLUSTER", _atomix_server.address)
-    return _atomix_server.url
+    return url
 
 
 @pytest.fixture
@@ -131,3 +161,27 @@ def async_atomix(atomix: Client, atomix_url: str) -> AsyncClient:
     # Share the link, so that the `atomix` fixture closes this client without needing an event loop.
     client._link = atomix._link
     return client
+
+
+@pytest.fixture
+def atomix_faults(
+    atomix_url: str,
+    _atomix_server: Server,
+    _atomix_injector: InjectorProcess | None,
+    request: pytest.FixtureRequest,
+) -> Iterator[Faults]:
+    """Provides a `Faults`, which expires sessions, causes outages, loses responses and breaks streams.
+
+    The faults affect all clients that use `ATOMIX_URL`, and end with the test, even if it fails. The client
+    `atomix_faults.other` isn't affected.
+    """
+    if _atomix_injector is None:
+        pytest.fail(
+            "`atomix_faults` must be a parameter of a test or fixture, or be listed in `usefixtures`, "
+            "because its proxy has to start before the first client is created",
+            pytrace=False,
+        )
+    faults = request.node.stash[_FAULTS] = Faults(_atomix_injector, _atomix_server.url)
+    with faults.other:
+        yield faults
+        faults._undo()

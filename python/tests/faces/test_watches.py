@@ -6,7 +6,7 @@ import pytest
 
 from atomix_client import Closed, Lagged, NotDone
 from atomix_client.aio import Client
-from tests.support.relay import Relay
+from pytest_atomix import Faults
 from tests.support.servers import WAIT, Dev, cli
 from tests.support.tasks import sleep, together, until
 
@@ -28,34 +28,31 @@ async def test_a_watch_has_the_events_before_its_first_read(atomix: Client, path
     await until(lambda: unopened.is_stale)
 
 
-async def test_a_loop_can_continue_after_a_gap(atomix: Client, relay: Relay, path: str) -> None:
-    async with Client(relay.url) as far:
-        messages = far.topic(path, int).subscribe()
+async def test_a_loop_can_continue_after_a_gap(far: Client, faults: Faults, path: str) -> None:
+    messages = far.topic(path, int).subscribe()
 
-        async def read() -> None:
-            with pytest.raises(Lagged):
-                async for _ in messages:
-                    pytest.fail("nothing was published")
+    async def read() -> None:
+        with pytest.raises(Lagged):
+            async for _ in messages:
+                pytest.fail("nothing was published")
 
-        async def interrupt() -> None:
-            await until(lambda: not messages.is_stale)
-            relay.cut()
-            relay.heal()
+    async def interrupt() -> None:
+        await until(lambda: not messages.is_stale)
+        faults.break_streams()
 
-        await together(read, interrupt)
-        await atomix.topic(path, int).publish(1)
-        assert await messages.next(WAIT) == 1
+    await together(read, interrupt)
+    await far.topic(path, int).publish(1)
+    assert await messages.next(WAIT) == 1
 
 
 async def test_a_view_answers_during_an_outage_but_not_after_its_end(
-    atomix: Client, dev: Dev, relay: Relay, path: str
+    atomix: Client, dev: Dev, far: Client, faults: Faults, path: str
 ) -> None:
     await atomix.map(path, int).put("a", 1)
-    async with Client(relay.url) as far:
-        waiting = await far.map(path, int).view().open()
-        relay.cut()
-        await until(lambda: waiting.is_stale)
-        assert waiting == {"a": 1}
+    waiting = await far.map(path, int).view().open()
+    with faults.outage():
+        assert waiting.is_stale and waiting == {"a": 1}
+        await far.close()
     deleted = await atomix.map(path, int).view().open()
     cli(f"delete {path} --force --cluster {dev.address}")
     await until(lambda: deleted.is_stale)

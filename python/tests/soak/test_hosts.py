@@ -13,6 +13,7 @@ from textwrap import dedent
 import pytest
 
 from atomix_client import Client
+from tests.support.pytest_project import run_pytest
 from tests.support.servers import (
     ROOT,
     SHORT,
@@ -203,6 +204,32 @@ def test_freezegun_stops_no_renewal_and_no_timeout(stack: ExitStack) -> None:
             date.move_to("2040-01-01")
             asyncio.run(main())
     """)
+
+
+FAULT_TEST = """
+import pytest
+from atomix_client import Lagged, Unavailable, Unknown
+
+def test_faults(atomix, atomix_faults):
+    guard, news = atomix.lock("/lock").acquire(), atomix.topic("/news").subscribe()
+    atomix_faults.expire_sessions()
+    assert not guard.is_valid and atomix_faults.other.lock("/lock").try_acquire()
+    with atomix_faults.outage(), pytest.raises(Unavailable):
+        atomix.lock("/free").try_acquire()
+    atomix_faults.break_streams()
+    with pytest.raises(Lagged):
+        news.next(0)
+    atomix_faults.lose_responses()
+    with pytest.raises(Unknown):
+        atomix.number("/n").add()
+"""
+
+
+@pytest.mark.parametrize("prelude", [PATCH, "import freezegun; freezegun.freeze_time('2020-02-29').start()"])
+def test_the_fault_fixture_works_in_a_patched_process(prelude: str, tmp_path: Path) -> None:
+    # gevent warns that pytest has already imported `ssl`.
+    output = run_pytest(tmp_path, prelude + FAULT_TEST, "-Wdefault")
+    assert "1 passed" in output and "failed" not in output and "error" not in output, output
 
 
 @pytest.mark.parametrize("seconds", [0.05, 0.3, 1, 2.5, 5])

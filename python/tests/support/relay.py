@@ -1,20 +1,29 @@
-"""A TCP proxy in front of a server, which tests use to inject network faults."""
+"""A proxy for the client's own tests, with the faults that `atomix_faults` doesn't offer.
 
+Unlike with that fixture, the client doesn't know of this proxy, so its real retries and timeouts apply.
+"""
+
+import asyncio
 import re
 import socket
 import threading
-import time
-from contextlib import suppress
+from collections.abc import Coroutine
+from typing import Any, TypeVar
+
+from pytest_atomix._proxy import Exchange, Peer, Proxy
+
+T = TypeVar("T")
+
+_NOVELTIES = re.compile(
+    rb"(keep_ttl=|for_ms=|abort/|run-now/|tagged=|batches=|sync=|rate-limiters/|^Atomix-Accept$)"
+)
 
 
-class Relay:
+class Relay(Proxy):
     def __init__(self, server: str) -> None:
-        self._port = int(server.rpartition(":")[2])
-        self._listener = socket.create_server(("127.0.0.1", 0))
-        self._sockets: list[socket.socket] = []
+        super().__init__(int(server.rpartition(":")[2]))
         self._is_cut = False
-        self._frozen: list[socket.socket] = []
-        self.url = f"http://127.0.0.1:{self._listener.getsockname()[1]}"
+        self._frozen: set[Peer] = set()
         self.answers_to_lose = 0
         self.delay = 0.0
         self.own_response: bytes | None = None
@@ -24,67 +33,65 @@ class Relay:
         self.is_old = False
         """Whether the server seems to run 0.1.6, because it doesn't recognize what was added since."""
         self.requests: list[bytes] = []
-        threading.Thread(target=self._accept, daemon=True).start()
+        self._loop = asyncio.new_event_loop()
+        self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
+        self._thread.start()
+        self._listener = self._run(self.listen())
+        self.url = f"http://127.0.0.1:{self._listener.sockets[0].getsockname()[1]}"
 
     def cut(self) -> None:
         self._is_cut = True
-        self._shut(*self._sockets)
+        self._run(self._disconnect())
 
     def freeze_open_connections(self) -> None:
-        """Drops all traffic on the existing connections. New connections work."""
-        self._frozen = list(self._sockets)
+        """Ignores all requests on the existing connections. New connections work."""
+        self._frozen = set(self.connections)
 
     def heal(self) -> None:
         self._is_cut = False
 
     def repeat(self, request: bytes) -> bytes:
         """Delivers a copy of a request late, and returns the answer."""
-        with socket.create_connection(("127.0.0.1", self._port)) as server:
+        with socket.create_connection(("127.0.0.1", self.server_port)) as server:
             server.sendall(request)
             return server.recv(65536)
 
     def close(self) -> None:
+        self._loop.call_soon_threadsafe(self._listener.close)
         self.cut()
-        self._shut(self._listener)
-        for end in (self._listener, *self._sockets):
-            end.close()
+        self._loop.call_soon_threadsafe(self._loop.stop)
+        self._thread.join()
+        self._loop.close()
 
-    def _shut(self, *ends: socket.socket) -> None:
-        for end in ends:
-            with suppress(OSError):
-                end.shutdown(socket.SHUT_RDWR)
+    def _run(self, work: Coroutine[Any, Any, T]) -> T:
+        return asyncio.run_coroutine_threadsafe(work, self._loop).result()
 
-    def _accept(self) -> None:
-        with suppress(OSError):
-            while True:
-                client, _ = self._listener.accept()
-                server = socket.create_connection(("127.0.0.1", self._port))
-                self._sockets += (client, server)
-                for way in ((client, server, False), (server, client, True)):
-                    threading.Thread(target=self._copy, args=way, daemon=True).start()
+    async def _disconnect(self) -> None:
+        while len(asyncio.all_tasks()) > 1:
+            for client in self.connections:
+                client.writer.transport.abort()
+            await asyncio.sleep(0)
 
-    def _copy(self, source: socket.socket, target: socket.socket, is_answer: bool) -> None:
-        with suppress(OSError):
-            while (data := source.recv(65536)) and not self._is_cut:
-                if source in self._frozen:
-                    continue
-                if not is_answer and (response := self.own_response) and data.startswith(self.own_prefix):
-                    self.requests.append(data)
-                    source.sendall(response)
-                    break
-                if is_answer and self.answers_to_lose:
-                    self.answers_to_lose -= 1
-                    break
-                if not is_answer:
-                    self.requests.append(data)
-                    time.sleep(self.delay)
-                    # A stream then resumes as at another server, which does not know its position.
-                    data = data.replace(b"Last-Event-ID: ", b"Last-Event-ID: other")
-                    if self.is_old:
-                        data = re.sub(
-                            rb"(keep_ttl=|for_ms=|abort/|run-now/|tagged=|batches=|Atomix-Accept:)",
-                            rb"x\1",
-                            data,
-                        )
-                target.sendall(data)
-        self._shut(source, target)
+    async def handle(self, exchange: Exchange) -> None:
+        if self._is_cut:
+            return
+        if exchange.client in self._frozen:
+            await asyncio.Future()
+        line = b"%s %s HTTP/1.1" % (exchange.method, exchange.target)
+        request = b"\r\n".join([line, *map(b": ".join, exchange.headers), b"", exchange.body])
+        self.requests.append(request)
+        if (own := self.own_response) and request.startswith(self.own_prefix):
+            return exchange.client.writer.write(own)
+        await asyncio.sleep(self.delay)
+        # A stream then resumes as at another server, which does not know its position.
+        exchange.headers = [
+            (name, b"other" if name == b"Last-Event-ID" else it) for name, it in exchange.headers
+        ]
+        if self.is_old:
+            exchange.target = _NOVELTIES.sub(rb"x\1", exchange.target)
+            exchange.headers = [(_NOVELTIES.sub(rb"x\1", name), it) for name, it in exchange.headers]
+        response, server = await exchange.forward()
+        if self.answers_to_lose:
+            self.answers_to_lose -= 1
+        else:
+            await exchange.pass_back(response, server)

@@ -69,7 +69,7 @@ class Feed:
     async def open(self) -> None:
         self.check()
         self._task = spawn(self._follow())
-        if not await happens(self._opened, self._transport.settings.timeout):
+        if not await happens(self._opened, self._transport.overtime(0)):
             raise Unavailable(
                 f"couldn't open the event stream {self._route} on any server in time ({self._obstacle})"
             )

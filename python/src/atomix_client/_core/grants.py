@@ -191,7 +191,8 @@ class Grants:
 
     async def _returned(self, holding: Holding) -> None:
         if holding.returning:
-            await asyncio.wait([holding.returning], timeout=CLOSING_TIME)
+            patience = min(CLOSING_TIME, self._transport.overtime(CLOSING_TIME))
+            await asyncio.wait([holding.returning], timeout=patience)
 
     def announce_stop(self, tasks: list[Holding]) -> None:
         """Tells the queue that the worker of `tasks` takes no more, so that no last attempt waits for it.
@@ -231,7 +232,7 @@ class Grants:
         query = {"grant": holding.grant["grant"]}
         request = session.request("POST", f"tasks/{result}{holding.slot.path}", query, body, is_write=True)
         reporting = session.give_back(holding, request)
-        await asyncio.wait([reporting], timeout=self._transport.settings.timeout)
+        await asyncio.wait([reporting], timeout=self._transport.overtime(0))
         if not reporting.done():
             raise Unknown(
                 f"the cluster hasn't confirmed the result that you reported for {holding}; the client "

@@ -12,13 +12,13 @@ from .._errors import Closed, Unavailable
 from .._telemetry import Labels, gauge
 from .._time import now
 from . import native
+from .faults import transport_for
 from .feed import Feed
 from .grants import Grants
 from .job import STALLED, Job
 from .loop import post, spawn
 from .session import CLOSING_TIME
 from .settings import Settings
-from .transport import Transport
 
 
 class Connection:
@@ -26,7 +26,7 @@ class Connection:
 
     def __init__(self, settings: Settings) -> None:
         self.pid = os.getpid()
-        self.transport = Transport(settings)
+        self.transport = transport_for(settings, self)
         self.grants = Grants(self.transport)
         self._feeds: WeakSet[Feed] = WeakSet()
         self._closing: asyncio.Task[None] | None = None
@@ -73,6 +73,8 @@ class Link:
 
     def __init__(self, settings: Settings, *, is_url_implicit: bool) -> None:
         self.settings = settings
+        self.is_bystander = False
+        """Whether a test uses this client as if it were in another process, outside of our `with` blocks."""
         self._has_shell_url = is_url_implicit and not isolation.is_url_replaced
         self._by_process: dict[int, Connection] = {}
         finalize(self, _hang_up, self._by_process).atexit = False

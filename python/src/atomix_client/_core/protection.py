@@ -29,6 +29,11 @@ class TransactionScope(Scope):
         self.link = link
 
 
+def grant_scopes(link: Link) -> list[GrantScope]:
+    """Returns the caller's open blocks that protect a write through `link`, innermost first."""
+    return [it for it in current(GrantScope) if it.link.is_bystander == link.is_bystander]
+
+
 def check_outside_transaction(link: Link, write: str) -> None:
     if any(scope.link is link for scope in current(TransactionScope)):
         raise RuntimeError(
@@ -43,7 +48,8 @@ class Protection:
 
     def __init__(self, link: Link, request: Request) -> None:
         self._request = request
-        self._scopes = current(GrantScope)
+        self._link = link
+        self._scopes = grant_scopes(link)
         self._is_fenced_explicitly = request.is_fenced or FENCE in request.headers
         self._is_retry = False
         self.fence: GrantScope | None = None
@@ -58,7 +64,7 @@ class Protection:
     def begin_retry(self) -> None:
         """Prepares for `Client.retry`, which may be called inside other blocks than the write was."""
         self._is_retry = True
-        self._scopes = [*(it for it in self._scopes if it.is_open()), *current(GrantScope)]
+        self._scopes = [*(it for it in self._scopes if it.is_open()), *grant_scopes(self._link)]
 
     def remove_fence(self) -> None:
         del self._request.headers[FENCE]
