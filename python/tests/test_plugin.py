@@ -1,6 +1,8 @@
 """Tests the pytest fixtures by running them in a separate project, as a user would."""
 
 import socket
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -213,3 +215,9 @@ def test_faults_reach_all_clients_and_end_with_their_test(tmp_path: Path, argume
 def test_faults_that_are_requested_too_late_say_so(tmp_path: Path) -> None:
     output = run_pytest(tmp_path, TESTS, "-k late_faults")
     assert "1 failed" in output and "must be a parameter" in output, output
+
+
+def test_the_plugin_loads_without_the_stash_of_pytest_7() -> None:
+    """Pytest loads the plugin in every project, so an error would stop unrelated tests too."""
+    script = "import pytest; del pytest.StashKey, pytest.Stash; import pytest_atomix"
+    assert subprocess.run([sys.executable, "-c", script]).returncode == 0

@@ -36,7 +36,8 @@ if TYPE_CHECKING:
 __all__ = ["Faults"]
 
 _shell_guard = Guard()
-_FAULTS = pytest.StashKey[Faults]()
+_active_faults: list[Faults] = []
+"""The running test's faults, if it has any. This plugin also loads in pytest 6, which has no stash."""
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -81,10 +82,10 @@ def pytest_runtest_makereport() -> Generator[None, Any, None]:
 
 
 @pytest.hookimpl(tryfirst=True)
-def pytest_runtest_teardown(item: pytest.Item) -> None:
+def pytest_runtest_teardown() -> None:
     """Undoes the faults before any fixture is torn down, so that the application can shut down cleanly."""
-    if faults := item.stash.get(_FAULTS, None):
-        faults._undo()
+    if _active_faults:
+        _active_faults.pop()._undo()
 
 
 @pytest.fixture(scope="session")
@@ -168,7 +169,6 @@ def atomix_faults(
     atomix_url: str,
     _atomix_server: Server,
     _atomix_injector: InjectorProcess | None,
-    request: pytest.FixtureRequest,
 ) -> Iterator[Faults]:
     """Provides a `Faults`, which expires sessions, causes outages, loses responses and breaks streams.
 
@@ -181,7 +181,7 @@ def atomix_faults(
             "because its proxy has to start before the first client is created",
             pytrace=False,
         )
-    faults = request.node.stash[_FAULTS] = Faults(_atomix_injector, _atomix_server.url)
+    faults = Faults(_atomix_injector, _atomix_server.url)
+    _active_faults.append(faults)
     with faults.other:
         yield faults
-        faults._undo()

@@ -93,6 +93,7 @@ class Faults:
         The server releases their locks, permits, leaderships and memberships, so another client can acquire
         them immediately. Their guards raise `Lost`, and a guard's `async with` block is canceled at its next
         `await`. A task in progress counts as a failed attempt, and is retried after the queue's backoff.
+        Unlike after a real expiry, the queue doesn't suspect the task of crashing its worker.
 
         The clients open new sessions when they need them, so workers and waiting calls continue.
         """
@@ -107,8 +108,11 @@ class Faults:
         waiting until its own timeout.
 
         When the block has ended, calls work again, watches and views have reconnected, and delayed releases
-        have reached the server. Sessions survive unless the block lasts as long as their timeout. To simulate
-        such a long outage, call `expire_sessions` and `break_streams` in the block.
+        have reached the server. The events that a watch or view missed may still be on their way.
+
+        Sessions survive unless the block lasts as long as their timeout. In production with the default
+        settings, an outage that is long enough to fail a call also costs the client its locks. To test that,
+        call `expire_sessions` and `break_streams` in the block.
         """
         outage = object()
         self._outages.add(outage)

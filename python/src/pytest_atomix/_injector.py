@@ -184,7 +184,7 @@ async def _end_session(upstream: Upstream, session: bytes, authorization: bytes)
     for grant in (await call("PUT", "sessions/current")).get("grants", []):
         if grant["kind"] == "task":
             route = f"tasks/fail{quote(grant['path'])}?grant={grant['grant']}"
-            await call("POST", route, b"""{"error": "the worker's session expired"}""")
+            await call("POST", route, b"""{"error": "the worker's session ended"}""")
     await call("DELETE", "sessions/current")
 
 

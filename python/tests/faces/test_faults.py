@@ -59,6 +59,8 @@ async def test_an_expiry_uses_up_an_attempt_and_waiting_calls_go_on(
         faults.expire_sessions()
 
     await together(take, expire)
+    task = await jobs.get(first.id)
+    assert task and task.error == "the worker's session ended", "a real expiry records this text"
     with pytest.raises(Lost):
         await first.done()
 
