@@ -84,8 +84,8 @@ def pytest_runtest_makereport() -> Generator[None, Any, None]:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_teardown() -> None:
     """Undoes the faults before any fixture is torn down, so that the application can shut down cleanly."""
-    if _active_faults:
-        _active_faults.pop()._undo()
+    for faults in _active_faults:
+        faults._undo()
 
 
 @pytest.fixture(scope="session")
@@ -185,3 +185,6 @@ def atomix_faults(
     _active_faults.append(faults)
     with faults.other:
         yield faults
+        _active_faults.remove(faults)
+        # Pytest skips the teardown hook after Ctrl-C.
+        faults._undo()
