@@ -33,7 +33,8 @@ pub use crate::coordination::group::{
 #[cfg(feature = "coordination")]
 #[doc(no_inline)]
 pub use crate::coordination::{
-    Elections, Fence, FenceError, Leadership, LockError, LockGuard, Permit, ReadGuard, Token, shards,
+    Elections, Fence, FenceError, Leadership, LockError, LockGuard, Permit, Rate, RateLimitError, ReadGuard,
+    Token, shards,
 };
 #[cfg(unix)]
 #[doc(no_inline)]

@@ -99,6 +99,7 @@ const TYPES: &[&[Downcast]] = &[
         effect_as::<crate::FenceError>,
         effect_as::<crate::GroupError>,
         effect_as::<crate::LockError>,
+        effect_as::<crate::RateLimitError>,
         effect_as::<crate::shards::ShardsError>,
     ],
     #[cfg(feature = "messaging")]

@@ -200,6 +200,7 @@ async fn execute(
         Command::Shards(args) => return crate::resources::shards::run(args).await,
         Command::Group(args) => return group::run(args).await,
         Command::Semaphore(args) => return coordination::run_semaphore(args).await,
+        Command::RateLimiter(args) => crate::resources::rate_limiter::run(args).await?,
         Command::Barrier(args) => coordination::run_barrier(args).await?,
         Command::Latch(args) => coordination::run_latch(args).await?,
         Command::Topic(args) => topic::run(args).await?,

@@ -1,4 +1,5 @@
-//! Distributed locks, leader elections, shards, groups, semaphores, barriers and latches for Atomix.
+//! Distributed locks, leader elections, shards, groups, semaphores, rate limiters, barriers and latches for
+//! Atomix.
 //!
 //! Each of these resources has two parts. The servers store and replicate its state, and a client uses it
 //! through a handle. A handle works with any [`Session`](atomix_resource::Session), so a test can use a
@@ -9,6 +10,7 @@
 //! | [`DistributedLock`] | Allows one holder at a time. | [`lock`] |
 //! | [`DistributedReadWriteLock`] | Allows many readers or one writer. | [`read_write_lock`] |
 //! | [`DistributedSemaphore`] | Limits concurrency to a number of permits. | [`semaphore`] |
+//! | [`DistributedRateLimiter`] | Limits how often something happens for each key. | [`rate_limiter`] |
 //! | [`DistributedBarrier`] | Makes a fixed number of parties wait for each other. | [`barrier`] |
 //! | [`DistributedCountDownLatch`] | Makes clients wait until a count reaches zero. | [`latch`] |
 //! | [`DistributedLeaderElection`] | Picks one leader among several candidates. | [`election`] |
@@ -44,6 +46,7 @@ pub mod latch;
 #[doc(hidden)]
 pub mod legacy;
 pub mod lock;
+pub mod rate_limiter;
 pub mod read_write_lock;
 mod register;
 pub mod semaphore;
@@ -65,6 +68,7 @@ pub use crate::group::{DistributedMembershipGroup, GroupError, GroupMember};
 pub use crate::guard::{Leadership, LockGuard, Loss, Lost, Permit, ReadGuard};
 pub use crate::latch::DistributedCountDownLatch;
 pub use crate::lock::DistributedLock;
+pub use crate::rate_limiter::{DistributedRateLimiter, Rate, RateLimitError};
 pub use crate::read_write_lock::DistributedReadWriteLock;
 pub use crate::register::register;
 pub use crate::semaphore::DistributedSemaphore;

@@ -8,6 +8,7 @@ use crate::group::Group;
 use crate::latch::Latch;
 use crate::legacy::lock::LockState;
 use crate::lock::Lock;
+use crate::rate_limiter::RateLimiter;
 use crate::semaphore::Semaphore;
 use crate::shards::Shards;
 
@@ -21,7 +22,7 @@ use crate::shards::Shards;
 /// ```
 #[must_use]
 pub fn register(registry: Registry) -> Registry {
-    let registry = registry.with::<LockState>().with::<Lock>().with::<Election>();
+    let registry = registry.with::<LockState>().with::<Lock>().with::<Election>().with::<RateLimiter>();
     registry.with::<Semaphore>().with::<Barrier>().with::<Latch>().with::<Group>().with::<Shards>()
 }
 
@@ -37,6 +38,7 @@ pub(crate) fn loopback() -> atomix_testkit::loopback::Loopback {
         .audit::<Latch>()
         .audit::<Group>()
         .audit::<Shards>()
+        .audit::<RateLimiter>()
 }
 
 /// Returns a loopback for tests that run thousands of commands. Auditing would take up most of their time, so

@@ -17,7 +17,7 @@ use crate::problem::{PROBLEM_JSON, Problem, ProblemBody};
 use crate::request::style;
 
 const SUMMARY: &str = "The HTTP API for Atomix's replicated maps, values, numbers, topics, queues, \
-    locks, elections and groups. `{path}` is the path of a resource and may contain slashes. \
+    locks, elections, groups and rate limiters. `{path}` is the path of a resource and may contain slashes. \
     Every error has an `effect` field that tells you whether the request took effect: \
     `not-done`, `unknown` or `done`.";
 

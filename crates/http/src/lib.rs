@@ -39,6 +39,7 @@ mod limits;
 mod operators;
 mod problem;
 mod queues;
+mod rate_limiters;
 mod request;
 #[cfg(feature = "server")]
 pub mod server;

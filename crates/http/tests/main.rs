@@ -16,6 +16,7 @@ mod ordinary_clients;
 mod origins;
 mod processes;
 mod queues;
+mod rate_limiters;
 mod rights;
 mod second_occurrence;
 mod server;

@@ -16,6 +16,7 @@ const INDEXES: &str = "session version applied_index commit_index OpenedSession.
 /// Numbers that count up from zero, and amounts.
 const COUNTS: &str = "grant server leader term lag total limit entries bytes commands sessions subscriptions \
     survives ready due delayed unreadable in_hand dead capacity read_micros counters gauges pid \
+    burst cost RateDecision.remaining RateLimiterStatus.keys RateLimiterStatus.waiting \
     ClusterParticipantPage.next /v1/cluster/participants.page";
 /// Users' own numbers.
 const DATA: &str = "if_equals";

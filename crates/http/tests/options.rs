@@ -48,8 +48,9 @@ async fn routes_with(http: &Http, option: &str) -> Vec<Vec<Request>> {
         for (method, operation) in item.as_object().unwrap() {
             let parameters = operation["parameters"].as_array().map_or(&[][..], Vec::as_slice);
             let has = |name: &str| parameters.iter().any(|parameter| parameter["name"] == name);
-            // The tests in `holding` have the routes that need a session.
-            if !has(option) || has("Atomix-Session") {
+            // The tests in `holding` have the routes that need a session. Those in `rate_limiters` have the
+            // route that recognizes a retry without replaying its response.
+            if !has(option) || has("Atomix-Session") || path.starts_with("/v1/rate-limiters/acquire/") {
                 continue;
             }
             let mut uris = vec![path.replace("{path}", operation["tags"][0].as_str().unwrap()) + "?"];

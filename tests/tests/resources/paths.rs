@@ -28,6 +28,7 @@ async fn each_handle_names_the_path_under_which_it_is_listed() -> Result<(), Err
         semaphore(2);
         barrier(2);
         latch(2);
+        rate_limiter(atomix::Rate::per_second(1));
         topic<u8>();
         bus();
         value<u8>();

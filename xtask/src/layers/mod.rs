@@ -85,7 +85,7 @@ const TABLE: &[(&str, Ours, Outside)] = &[
         "coordination",
         Only("host resource"),
         Full(
-            "futures-core futures-lite futures-util imbl parking_lot postcard serde thiserror tokio tracing",
+            "futures-core futures-lite futures-util imbl parking_lot postcard serde sha2 thiserror tokio tracing",
         ),
     ),
     // The bus runs a task that moves frames.

@@ -113,8 +113,8 @@ mod coordination {
     use atomix_coordination::shards::{DistributedShards, Layout, ShardsError};
     use atomix_coordination::{
         DistributedBarrier, DistributedCountDownLatch, DistributedLeaderElection, DistributedLock,
-        DistributedMembershipGroup, DistributedReadWriteLock, DistributedSemaphore, FenceError, GroupError,
-        LockError,
+        DistributedMembershipGroup, DistributedRateLimiter, DistributedReadWriteLock, DistributedSemaphore,
+        FenceError, GroupError, LockError, Rate, RateLimitError,
     };
     use atomix_resource::Sharing;
     use serde::Serialize;
@@ -219,6 +219,18 @@ mod coordination {
             self.open_with(|session| DistributedSemaphore::open_as_is(session, path, permits)).await
         }
 
+        /// Opens the [rate limiter](crate::coordination::rate_limiter) at `path`, creating it if it doesn't
+        /// exist. The calls of the returned handle use `rate`, and other handles may use other rates.
+        ///
+        /// # Errors
+        /// Fails if the rate is [invalid](Rate::check), and for the same reasons as [`Atomix::get`]. During
+        /// an upgrade from 0.1.6, it fails with [`UnknownKind`](crate::ResourceError::UnknownKind) until the
+        /// upgrade is finished.
+        pub async fn rate_limiter(&self, path: &str, rate: Rate) -> Result<DistributedRateLimiter, Error> {
+            rate.check(1)?;
+            Ok(self.get::<DistributedRateLimiter>(path).await?.with_rate(rate))
+        }
+
         /// Opens the [barrier](crate::coordination::barrier) at `path`, creating it for the given number of
         /// parties if it doesn't exist.
         ///
@@ -253,6 +265,15 @@ mod coordination {
         fn from(error: ShardsError) -> Self {
             match error {
                 ShardsError::Resource(error) => Error::Resource(error),
+                other => Error::with_effect_of(&other),
+            }
+        }
+    }
+
+    impl From<RateLimitError> for Error {
+        fn from(error: RateLimitError) -> Self {
+            match error {
+                RateLimitError::Resource(error) => Error::Resource(error),
                 other => Error::with_effect_of(&other),
             }
         }

@@ -7,7 +7,10 @@ use std::fmt::Write;
 const GROUPS: &[(&str, &[&str])] = &[
     ("Trying it out", &["demo", "dev"]),
     ("Data", &["map", "set", "multimap", "value", "long", "ids", "txn"]),
-    ("Coordination", &["lock", "election", "shards", "group", "semaphore", "barrier", "latch", "revoke"]),
+    (
+        "Coordination",
+        &["lock", "election", "shards", "group", "semaphore", "rate-limiter", "barrier", "latch", "revoke"],
+    ),
     ("Tasks and messages", &["tasks", "queue", "topic"]),
     ("Resources of any kind", &["list", "holders", "exists", "delete", "export", "import", "resume"]),
     ("Running a server", &["serve", "config"]),

@@ -12,6 +12,7 @@ mod list;
 mod log;
 mod member;
 mod output;
+mod rate_limiter;
 #[cfg(test)]
 mod reference;
 mod revocation;
@@ -34,8 +35,8 @@ pub(crate) use self::global::move_after_command;
 pub(crate) use self::output::Output;
 use self::values::{addresses, duration};
 pub(crate) use self::{
-    access::*, coordination::*, data::*, doctor::*, etcd::*, list::*, log::*, member::*, revocation::*,
-    serve::*, session::*, shards::*, tasks::*, transfer::*, txn::*, upgrade::*,
+    access::*, coordination::*, data::*, doctor::*, etcd::*, list::*, log::*, member::*, rate_limiter::*,
+    revocation::*, serve::*, session::*, shards::*, tasks::*, transfer::*, txn::*, upgrade::*,
 };
 
 const EXAMPLES: &str = "\
@@ -142,6 +143,9 @@ Exits with 0 only if every check passed.")]
     /// Limits how many commands run at the same time, or shows the free permits
     #[command(subcommand)]
     Semaphore(Semaphore),
+    /// Limits how often something happens for each key
+    #[command(subcommand)]
+    RateLimiter(RateLimiter),
     /// Waits until a given number of clients arrive, or shows who is waiting
     #[command(subcommand)]
     Barrier(Barrier),

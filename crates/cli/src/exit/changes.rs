@@ -6,8 +6,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::args::{
-    Barrier, Command, Group, Latch, Long, Map, Member, MultiMap, Permit, Queue, Semaphore, Session, Set,
-    Shards, Tasks, Topic, Upgrade, Value,
+    Barrier, Command, Group, Latch, Long, Map, Member, MultiMap, Permit, Queue, RateLimiter, Semaphore,
+    Session, Set, Shards, Tasks, Topic, Upgrade, Value,
 };
 
 /// Whether this process's command modifies anything. The flag is global because any write to standard output
@@ -46,6 +46,7 @@ fn changes(command: &Command) -> bool {
         Command::Group(group) => !matches!(group, Group::List(_) | Group::Watch(_)),
         Command::Latch(latch) => !matches!(latch, Latch::Wait { .. } | Latch::Status(_)),
         Command::Semaphore(semaphore) => !matches!(semaphore, Semaphore::Run { .. } | Semaphore::Status(_)),
+        Command::RateLimiter(limiter) => !matches!(limiter, RateLimiter::Peek(_) | RateLimiter::Status(_)),
         Command::Shards(shards) => {
             !matches!(shards, Shards::Run(_) | Shards::Status(_) | Shards::Owner { .. })
         }

@@ -14,7 +14,7 @@ use atomix::resource::CallError;
 use atomix::shards::ShardsError;
 use atomix::{
     BusError, DirectoryProblem, Effect, Error, GroupError, HasEffect, LockError, MapError, MessageError,
-    NotDone, QueueError, ResourceError, StreamEnd, ValueError, WatchEnd,
+    NotDone, QueueError, RateLimitError, ResourceError, StreamEnd, ValueError, WatchEnd,
 };
 use atomix_service::ServiceError;
 
@@ -256,6 +256,7 @@ from!(
     BusError,
     GroupError,
     LockError,
+    RateLimitError,
     MapError,
     MessageError,
     QueueError,

@@ -11,6 +11,7 @@ pub(crate) mod list;
 pub(crate) mod management;
 pub(crate) mod map;
 pub(crate) mod queue;
+pub(crate) mod rate_limiter;
 pub(crate) mod revocation;
 pub(crate) mod set;
 pub(crate) mod shards;

@@ -27,9 +27,19 @@ use crate::client::session;
 use crate::exit::{Result, bail, denial, failure, note, write};
 use crate::operations::backup;
 
-/// The resource types whose state belongs to sessions. Applications recreate this state when they connect.
-const SESSION_BOUND_KINDS: [&str; 8] =
-    ["lock", "std/lock", "std/election", "std/barrier", "std/group", "std/topic", "std/bus", "std/ids"];
+/// The resource types whose state belongs to sessions or soon expires. Applications recreate it when they
+/// connect.
+const TRANSIENT_KINDS: [&str; 9] = [
+    "lock",
+    "std/lock",
+    "std/election",
+    "std/barrier",
+    "std/group",
+    "std/topic",
+    "std/bus",
+    "std/ids",
+    "std/rate-limiter",
+];
 /// The only state version that the export can read.
 const STATE_VERSION: u16 = 1;
 /// The maximum number of resources to name in a message.
@@ -183,8 +193,8 @@ fn records(kind: Kind, source: u64, mut state: Stored, now: ClusterTime) -> Resu
 /// `allows_incomplete` is set, because the user might delete the originals after exporting.
 fn name_skipped(resources: &[StoredResource], allows_incomplete: bool) -> Result {
     let skipped = resources.iter().filter(|resource| exportable(resource).is_none());
-    let (of_sessions, lasting): (Vec<_>, Vec<_>) =
-        skipped.partition(|resource| SESSION_BOUND_KINDS.contains(&resource.kind.as_str()));
+    let (transient, lasting): (Vec<_>, Vec<_>) =
+        skipped.partition(|resource| TRANSIENT_KINDS.contains(&resource.kind.as_str()));
     let names = |all: &[&StoredResource]| {
         let names = Vec::from_iter(
             all.iter().take(MAX_NAMED_RESOURCES).map(|it| format!("{} ({})", it.path, short_name(&it.kind))),
@@ -204,10 +214,10 @@ fn name_skipped(resources: &[StoredResource], allows_incomplete: bool) -> Result
         }
         note(&format!("the export is incomplete: {finding}"));
     }
-    if !of_sessions.is_empty() {
+    if !transient.is_empty() {
         note(&format!(
             "not exported, because applications recreate them when they connect: {}",
-            names(&of_sessions)
+            names(&transient)
         ));
     }
     Ok(())

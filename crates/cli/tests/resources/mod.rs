@@ -7,6 +7,7 @@ mod holders;
 mod lock;
 mod management;
 mod python;
+mod rate_limiter;
 mod revocation;
 mod shard_members;
 mod shards;

@@ -103,6 +103,7 @@ fn reads(description: &Value) -> Vec<String> {
         let noun = path.split('/').nth(2).expect("a noun");
         let query = match path.trim_end_matches("/{path}") {
             "/v1/maps/entry" | "/v1/maps/ttl" | "/v1/tasks/task" => "?key=k",
+            "/v1/rate-limiters/peek" => "?key=k&limit=9007199254740991&period_ms=1",
             "/v1/tasks/outcome" => "?id={task}",
             "/v1/tasks/list" => "?state=waiting",
             "/v1/cluster/session" => "?id={session}",

@@ -90,7 +90,7 @@ pub(super) fn is_keyed<B>(request: &axum::http::Request<B>) -> bool {
 ///
 /// The request may be a retry of a write that succeeded, so its effect is reported as *unknown*. Only a
 /// malformed or oversized request remains *not done*, because earlier attempts would have failed too.
-pub(super) fn undecided(problem: Problem) -> Response {
+pub(crate) fn undecided(problem: Problem) -> Response {
     if problem.code.effect() != Outcome::NotDone || matches!(problem.code, Code::Malformed | Code::TooLarge) {
         return problem.into_response();
     }
@@ -196,6 +196,11 @@ fn conclusion(finding: Finding, response: Response) -> Option<Result<Response>> 
              upgrade finish` if the upgrade is on hold",
         )),
     })
+}
+
+/// Returns the idempotency key of a request, for a route that recognizes retries itself.
+pub(crate) fn optional_key(parts: &Parts) -> Result<Option<&str>> {
+    parts.headers.contains_key(KEY).then(|| key_of(parts)).transpose()
 }
 
 fn key_of(parts: &Parts) -> Result<&str> {

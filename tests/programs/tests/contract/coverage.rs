@@ -52,6 +52,11 @@ const EXEMPT: &[(&str, &str)] = &[
          ShardTable::owners ShardTable::is_confirmed ShardMember::grace ShardMember::stop_timeout \
          ShardMember::never_drop_handlers ShardMember::release LeaderWithData::session LeaderWithData::epoch",
     ),
+    (
+        "builds or reads a local value of a rate limiter",
+        "Rate::* Decision::* DistributedRateLimiter::rate DistributedRateLimiter::with_rate \
+         DistributedRateLimiter::with_call_id",
+    ),
     ("is a part of the row of `ShardMember::run_until`", "Shard::stopping Shard::lost"),
     ("is a part of each row of transactions", "Transaction::new *::within"),
     ("only sets a field, for a gateway", "Transaction::set_key"),

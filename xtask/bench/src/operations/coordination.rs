@@ -1,5 +1,5 @@
-//! The scenes for locks, semaphores, elections, barriers, latches, groups and shards in the `operations`
-//! benchmark.
+//! The scenes for locks, semaphores, elections, barriers, latches, rate limiters, groups and shards in the
+//! `operations` benchmark.
 
 use atomix_protocol::codec::from_bytes;
 use atomix_protocol::{Index, Sequence};
@@ -9,7 +9,7 @@ use super::scene::{CLIENTS, FIRST, FOREVER, ITEMS, NONE, SOME, Scene, USUAL, WAI
 use super::stage::Stage;
 
 pub(super) const SCENES: &[Build] =
-    &[lock, shared_lock, released_lock, semaphore, election, barrier, latch, group, shards];
+    &[lock, shared_lock, released_lock, semaphore, election, barrier, latch, rate_limiter, group, shards];
 
 const CHECKS_WAITERS: &str = "it checks whether each of at most 10,000 waiters still fits";
 const SHIFTS_WAITERS: &str = "it moves each of at most 10,000 earlier candidates one place back";
@@ -115,6 +115,30 @@ fn latch(stage: Stage, size: u32) -> Scene {
     scene.command(3, "Leave", *waiter, wait.sequence).gives(true);
     scene.query(4, "Inspect", ()).gives(2_u64);
     scene.endings(Some(5), *waiter);
+    scene
+}
+
+/// Each key has used one of its two permits, and clients wait for the first key.
+fn rate_limiter(stage: Stage, size: u32) -> Scene {
+    const DAY_MS: u64 = 86_400_000;
+    let digest = |number: u32| u128::from(number).to_be_bytes();
+    let call = |key, cost: u64, wait_ms: u64| (digest(key), (2_u64, DAY_MS, 2_u64), cost, NONE, wait_ms);
+    let mut scene = Scene::new(stage, "std/rate-limiter", ());
+    let (me, keys) = (scene.me, ITEMS * size);
+    for key in 0..keys {
+        scene.send(me, 1, call(key, 1, 0));
+    }
+    let waiters = scene.crowd(CLIENTS * size, 1, |_| call(0, 2, u64::MAX));
+    let (waiter, wait) = middle(&waiters);
+    scene.command(1, "Acquire", me, call(keys / 2, 1, 0)).gives((FIRST, true));
+    scene.command(1, "Acquire for a new key", me, call(keys, 1, 0)).gives((FIRST, true));
+    scene.command(1, "Acquire, rejected", me, call(keys / 2, 2, 0)).gives((FIRST, false));
+    scene.command(1, "Acquire, waiting", me, call(0, 1, u64::MAX)).gives(WAITING);
+    scene.command(2, "Leave", *waiter, wait.sequence).gives(true);
+    scene.command(3, "Reset", me, digest(keys / 2));
+    scene.query(4, "Peek", (digest(keys / 2), NONE)).gives(false);
+    scene.query(5, "Inspect", ()).gives(u64::from(keys));
+    scene.endings(Some(6), *waiter);
     scene
 }
 

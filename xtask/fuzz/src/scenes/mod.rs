@@ -19,8 +19,9 @@ use atomix::resource::{Registry, Resource, ResourceHandle, Sharing};
 use atomix::{
     AccessToken, Delivery, DistributedBarrier, DistributedCountDownLatch, DistributedIdGenerator,
     DistributedLeaderElection, DistributedLock, DistributedLong, DistributedMap, DistributedMembershipGroup,
-    DistributedMultiMap, DistributedPermissions, DistributedQueue, DistributedSemaphore, DistributedSet,
-    DistributedShards, DistributedTaskQueue, DistributedTopic, DistributedValue, Right, Session, Transaction,
+    DistributedMultiMap, DistributedPermissions, DistributedQueue, DistributedRateLimiter,
+    DistributedSemaphore, DistributedSet, DistributedShards, DistributedTaskQueue, DistributedTopic,
+    DistributedValue, Rate, Right, Session, Transaction,
 };
 use atomix_protocol::codec;
 use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Operation};
@@ -58,6 +59,7 @@ pub(crate) static SCENES: LazyLock<Vec<Scene>> = LazyLock::new(|| {
         registry().kinds().iter().map(|kind| Scene::of(async |sessions| guessed(sessions, kind).await)),
     );
     scenes.push(Scene::of(shards));
+    scenes.push(Scene::of(rate_limiter));
     scenes
 });
 
@@ -170,6 +172,19 @@ async fn counted([session, _]: &Sessions) -> Played {
     forget(open::<DistributedBarrier>(session, "/b", Some(2)).wait_for(HOUR));
     let latch = open::<DistributedCountDownLatch>(session, "/l", Some(3));
     forget((latch.count_down(1).await?, latch.wait_for(HOUR)));
+    Ok(())
+}
+
+/// A rate limiter with a call ID, an empty bucket and waiting calls.
+async fn rate_limiter(sessions: &Sessions) -> Played {
+    let [limiter, theirs] = sessions
+        .each_ref()
+        .map(|it| open::<DistributedRateLimiter>(it, PATH, ()).with_rate(Rate::per_hour(3)));
+    limiter.with_call_id("id").acquire("a", 3).await?;
+    limiter.reset("b").await?;
+    drop(theirs.acquire("a", 1));
+    forget((theirs.acquire("a", 2), limiter.acquire_for("a", 1, HOUR), theirs.try_acquire("a", 1).await?));
+    forget((limiter.peek("a", 1).await?, limiter.inspect().await?));
     Ok(())
 }
 

@@ -23,6 +23,7 @@ pub(super) enum Kind {
     Group,
     Barrier,
     Latch,
+    RateLimiter,
     Transaction,
     Shards,
     Schedule,

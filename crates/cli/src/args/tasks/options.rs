@@ -114,10 +114,17 @@ fn capacity(text: &str) -> Result<u64, String> {
 /// Parses a rate such as `10/s` or `100/5m`.
 fn rate_limit(text: &str) -> Result<(u32, Duration), String> {
     let form = "expected a positive number and a time period, such as 10/s or 100/5m, or `none`";
-    let (tasks, period) = text.split_once('/').ok_or(form)?;
-    let tasks = tasks.trim().parse().ok().filter(|tasks| *tasks > 0).ok_or(form)?;
+    per_period(text)
+        .and_then(|(tasks, period)| Some((tasks.try_into().ok()?, period)))
+        .ok_or_else(|| form.into())
+}
+
+/// Parses a rate such as `10/s` or `100/5m`.
+pub(crate) fn per_period(text: &str) -> Option<(u64, Duration)> {
+    let (number, period) = text.split_once('/')?;
+    let number = number.trim().parse().ok().filter(|number| *number > 0)?;
     let count = if period.trim_start().starts_with(char::is_alphabetic) { "1" } else { "" };
-    Ok((tasks, positive_duration(&format!("{count}{}", period.trim())).map_err(|_| form)?))
+    Some((number, positive_duration(&format!("{count}{}", period.trim())).ok()?))
 }
 
 fn header(text: &str) -> Result<(String, String), String> {

@@ -32,6 +32,7 @@ pub(super) fn openings() -> Table {
             calls read_write_lock: atomix.read_write_lock(&x.path).await?;
             calls semaphore: atomix.semaphore(&x.path, 1).await?;
             calls semaphore_as_is: atomix.semaphore_as_is(&x.path, 1).await?;
+            calls rate_limiter: atomix.rate_limiter(&x.path, Rate::per_second(1)).await?;
             calls barrier: atomix.barrier(&x.path, 1).await?;
             calls election: atomix.election(&x.path).await?;
             calls shards: atomix.shards::<Item>(&lasting(x), 1).await?;
@@ -59,6 +60,7 @@ pub(super) fn openings() -> Table {
             calls open: DistributedSemaphore::open(&atomix.session().await?, &x.path, 1).await?;
             calls open_as_is: DistributedSemaphore::open_as_is(&atomix.session().await?, &x.path, 1).await?;
         }
+        DistributedRateLimiter { calls open: DistributedRateLimiter::open(&atomix.session().await?, &x.path, Rate::per_second(1)).await?; }
         DistributedBarrier { calls open: DistributedBarrier::open(&atomix.session().await?, &x.path, 1).await?; }
         DistributedCountDownLatch { calls open: DistributedCountDownLatch::open(&atomix.session().await?, &lasting(x), 1).await?; }
         DistributedLeaderElection { calls open: DistributedLeaderElection::open(&atomix.session().await?, &x.path).await?; }

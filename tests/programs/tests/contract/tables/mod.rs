@@ -11,6 +11,7 @@ mod map;
 mod own;
 mod permissions;
 mod queues;
+mod rate_limiter;
 mod sets;
 mod shards;
 mod tasks;
@@ -65,6 +66,7 @@ pub(crate) fn all() -> Vec<Table> {
         own::shelf(),
         client::openings(),
         client::management(),
+        rate_limiter::rate_limiter(),
     ]
 }
 

@@ -65,6 +65,7 @@ coordination() {
     atomix latch count-down $at/latch --count 5 --by 2; atomix latch count-down $at/open-latch --count 1
     atomix group join $at/members --id web-1 --data a:80 -- true
     atomix semaphore set $at/permits --permits 5
+    atomix rate-limiter acquire $at/limits ada --rate 1/8760h --burst 5 --cost 2
     atomix shards set $at/regions --names eu,us,asia
     until_it_prints shards run $at/partitions --shards 4 --member web-1 --data a:80 --restart-grace 7d --release v1 -- sh -c 'echo; sleep 600'
 }

@@ -43,6 +43,7 @@ coordination() {
     for latch in latch open-latch; do show latch status $at/$latch --json; done
     for group in members group; do show group list $at/$group --json; done
     show semaphore status $at/permits --json | stable
+    show rate-limiter peek $at/limits ada --rate 1/8760h --burst 5
     for shards in regions partitions; do show shards status $at/$shards --json | stable; done
 }
 

@@ -101,6 +101,11 @@ impl<'a> Turns<'a> {
                 tokio::try_join!(observer.run("latch wait", &latch), change("latch count-down", &latch))?;
                 Ok(())
             }
+            Kind::RateLimiter => {
+                let call = [path, item, "--rate", "2/h"];
+                change("rate-limiter acquire", &call).await?;
+                prints(observer, "rate-limiter acquire", &call, "0").await
+            }
             Kind::Barrier => {
                 let barrier = [path, "--parties", "2"];
                 tokio::try_join!(observer.run("barrier wait", &barrier), change("barrier wait", &barrier))?;

@@ -1,0 +1,60 @@
+//! Arguments of `atomix rate-limiter`.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+
+use super::values::duration;
+use super::{At, ResourceQuery, StatusQuery, per_period};
+
+/// Arguments that describe a call for permits.
+#[derive(Debug, Args)]
+pub(crate) struct LimitedCall {
+    #[command(flatten)]
+    pub(crate) look: ResourceQuery,
+    /// What is limited, such as a user or a host. Each key has its own permits
+    pub(crate) key: String,
+    /// How fast the permits refill, such as 10/s or 100/5m
+    #[arg(long, value_name = "NUMBER/PERIOD", value_parser = rate)]
+    pub(crate) rate: (u64, Duration),
+    /// How many permits a key can save up [default: the number in --rate]
+    #[arg(long, value_name = "NUMBER")]
+    pub(crate) burst: Option<u64>,
+    /// How many permits the call needs
+    #[arg(long, value_name = "NUMBER", default_value = "1")]
+    pub(crate) cost: u64,
+}
+
+#[derive(Debug, Subcommand)]
+#[command(after_help = "\
+Examples:
+  atomix rate-limiter acquire /partners acme --rate 10/s --burst 1 --cluster 127.0.0.1:8701 && ./call.sh
+  atomix rate-limiter reset /logins ada --cluster 127.0.0.1:8701")]
+pub(crate) enum RateLimiter {
+    /// Waits for permits and takes them, and prints how many are left
+    Acquire {
+        #[command(flatten)]
+        call: LimitedCall,
+        /// Exit with 1 if the permits won't be free within this time [default: wait indefinitely]
+        #[arg(long, value_name = "DURATION", value_parser = duration)]
+        wait: Option<Duration>,
+        /// Exit with 1 if the permits aren't free now
+        #[arg(long, conflicts_with = "wait")]
+        no_wait: bool,
+    },
+    /// Prints how many permits are left without taking any, and exits with 1 if they aren't enough
+    Peek(LimitedCall),
+    /// Refills the permits of a key
+    Reset {
+        #[command(flatten)]
+        at: At,
+        /// Key whose permits to refill
+        key: String,
+    },
+    /// Shows how many keys are active and how many calls are waiting
+    Status(StatusQuery),
+}
+
+fn rate(text: &str) -> Result<(u64, Duration), &'static str> {
+    per_period(text).ok_or("expected a positive number and a time period, such as 10/s or 100/5m")
+}

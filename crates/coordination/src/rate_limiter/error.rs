@@ -1,0 +1,65 @@
+//! The error type for rate limiters.
+
+use atomix_resource::grant::{Denied, Refusal};
+use atomix_resource::limits::LOCK_WAITERS;
+use atomix_resource::{Effect, HasEffect, ResourceError};
+use thiserror::Error;
+
+/// An error returned by a rate limiter. A call that exceeds the rate gets a [`Decision`](super::Decision)
+/// instead.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum RateLimitError {
+    /// The handle's rate is invalid, for the given reason.
+    #[error("not done: the rate is invalid: {0}")]
+    InvalidRate(&'static str),
+    /// The cost is zero, or is so high that the call could never be permitted.
+    #[error("not done: the cost is {cost}, but must be at least 1 and at most the rate's burst of {burst}")]
+    InvalidCost {
+        /// The cost of the call.
+        cost: u64,
+        /// The burst of the handle's rate.
+        burst: u64,
+    },
+    /// The call would have to wait, but [`LOCK_WAITERS`] calls are already waiting at this limiter.
+    #[error("not done: {LOCK_WAITERS} calls are already waiting at this rate limiter")]
+    QueueFull,
+    /// A general failure that any resource can report, such as a lost session. Use `is_not_done()` and
+    /// `is_unknown()` to find out whether the call may have been charged.
+    #[error(transparent)]
+    Resource(#[from] ResourceError),
+}
+
+impl RateLimitError {
+    /// Returns `true` if the operation did not take effect and cannot take effect later.
+    #[must_use]
+    pub fn is_not_done(&self) -> bool {
+        self.effect() == Effect::NotDone
+    }
+
+    /// Returns `true` if the outcome is unknown: the operation may have taken effect, or may still do so.
+    #[must_use]
+    pub fn is_unknown(&self) -> bool {
+        self.effect() == Effect::Unknown
+    }
+
+    pub(super) fn of(denied: Denied) -> Self {
+        match denied {
+            Denied::Refused(Refusal::QueueFull) => RateLimitError::QueueFull,
+            Denied::Refused(Refusal::Deleted) => ResourceError::Deleted.into(),
+            Denied::Refused(_) => ResourceError::with_effect_of(&denied).into(),
+            Denied::Resource(error) => error.into(),
+        }
+    }
+}
+
+impl HasEffect for RateLimitError {
+    fn effect(&self) -> Effect {
+        match self {
+            RateLimitError::InvalidRate(_)
+            | RateLimitError::InvalidCost { .. }
+            | RateLimitError::QueueFull => Effect::NotDone,
+            RateLimitError::Resource(error) => error.effect(),
+        }
+    }
+}

@@ -1,0 +1,270 @@
+//! Predicts which calls the servers would reject, to keep a flood of them out of the log.
+//!
+//! The client keeps a *note* with the last known state of each key that was rejected. Other clients can only
+//! take permits, apart from a reset or a canceled wait, so a call that the note rejects would be rejected by
+//! the servers too. A prediction never permits a call, so a wrong one can't exceed the limit.
+//!
+//! A read sees the time of the last log entry, which can be a second old. The client therefore advances
+//! cluster time with its own clock, and that is also why it can't keep rejecting on an idle cluster.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use atomix_resource::{ClusterTime, LocalTime};
+
+use super::Decision;
+use crate::rate_limiter::op::{Acquire, Call, Digest, Ruling, Standing};
+
+/// How long a note may reject calls before a read must confirm it.
+const FRESH: Duration = Duration::from_millis(100);
+/// A note is dropped once its key has had no rejection for this long.
+const CALM: Duration = Duration::from_secs(10);
+/// The maximum number of notes, which take about 5 MB.
+const MAX_NOTES: usize = 16_384;
+/// For each number of [losses](Note::losses), the longest time for which the client leaves a new permit to
+/// others. Without this delay, all clients would write at the moment when a permit becomes free.
+const DELAYS_MS: [u64; 5] = [0, 0, 16, 64, 100];
+/// From this number of losses on, the client reads before it writes.
+const CONTESTED: usize = 2;
+/// From this [streak](Forecast::streak) on, the client reads before it writes even for a key without a note.
+const FLOODED: u8 = 8;
+/// How many calls in a row a note may reject without the clock advancing. In a simulation, time stands still
+/// until a task waits, so a retry loop would otherwise never end.
+const MAX_AT_ONE_INSTANT: u16 = 1_000;
+
+/// What to do with a call.
+pub(super) enum Step {
+    Return(Decision),
+    Read(Ticket),
+    Write(Ticket),
+}
+
+/// Describes when a request was sent.
+#[derive(Clone, Copy)]
+pub(super) struct Ticket {
+    serial: u64,
+    sent: LocalTime,
+    /// The value of [`Note::written`]. A session's requests run in order, so the response includes those
+    /// writes.
+    written: u128,
+}
+
+struct Note {
+    standing: Standing,
+    /// The request that returned `standing`.
+    source: Ticket,
+    /// The total cost of the writes that this client has sent for the key.
+    written: u128,
+    /// Rises with each rejected write, and falls with each permitted one.
+    losses: usize,
+    rejected_at: LocalTime,
+    rejected_at_that_instant: u16,
+}
+
+impl Note {
+    fn new(standing: Standing, source: Ticket) -> Self {
+        let (written, rejected_at) = (source.written, source.sent);
+        Note { standing, source, written, losses: 0, rejected_at, rejected_at_that_instant: 0 }
+    }
+
+    fn update(&mut self, standing: Standing, source: Ticket) {
+        if source.serial > self.source.serial {
+            (self.standing, self.source) = (standing, source);
+            self.written = self.written.max(source.written);
+        }
+    }
+
+    /// Returns the decision for a call at `time`, counting this client's unanswered writes as permitted.
+    fn predict(&self, call: &Call, time: ClusterTime, seed: u64) -> Decision {
+        let unanswered = self.written - self.source.written;
+        let mut ready_at = self.standing.ready_at(call.rate, unanswered + u128::from(call.cost));
+        if ready_at > self.standing.time {
+            // The delay depends only on the client and the permit, so that `retry_after` stays true.
+            let random = (seed.rotate_left(32) ^ ready_at.0).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 40;
+            ready_at.0 = ready_at.0.saturating_add(random % (DELAYS_MS[self.losses] + 1));
+        }
+        let free = self.standing.remaining(call.rate, time);
+        let remaining = free.saturating_sub(unanswered.try_into().unwrap_or(u64::MAX));
+        Decision::rejected(remaining.min(call.cost - 1), ready_at.since(time))
+    }
+
+    fn count_rejection(&mut self, now: LocalTime) {
+        let is_same_instant = std::mem::replace(&mut self.rejected_at, now) == now;
+        self.rejected_at_that_instant = if is_same_instant { self.rejected_at_that_instant + 1 } else { 0 };
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Forecast {
+    notes: BTreeMap<Digest, Note>,
+    /// A cluster time, and a local time at which the cluster had reached it.
+    clock: Option<(ClusterTime, LocalTime)>,
+    serial: u64,
+    /// Rises with each rejection of a key without a note, and falls with each permit for such a key. It
+    /// detects a flood that has more keys than there are notes.
+    streak: u8,
+    /// Makes this client's delays differ from those of other clients.
+    seed: u64,
+}
+
+impl Forecast {
+    pub(super) fn new(seed: u64) -> Self {
+        Forecast { seed, ..Forecast::default() }
+    }
+
+    /// Returns the first step of a call.
+    pub(super) fn begin(&mut self, Acquire { call, wait_ms }: &Acquire, now: LocalTime) -> Step {
+        let time = self.time(now);
+        let needs_read = match self.notes.get_mut(&call.key) {
+            None => self.streak >= FLOODED,
+            Some(note) => {
+                let predicted = note.predict(call, time, self.seed);
+                let is_rejected = predicted.retry_after > Duration::from_millis(*wait_ms);
+                let is_fresh =
+                    now < note.source.sent + FRESH && note.rejected_at_that_instant < MAX_AT_ONE_INSTANT;
+                // Only the servers know whether a call with an ID is the retry of a permitted one.
+                if is_rejected && is_fresh && call.id.is_none() {
+                    note.count_rejection(now);
+                    return Step::Return(predicted);
+                }
+                is_rejected || note.losses >= CONTESTED
+            }
+        };
+        if needs_read { Step::Read(self.ticket(call.key, 0, now)) } else { self.write(call, now) }
+    }
+
+    /// Returns the step that follows a read, which is never another read.
+    pub(super) fn after_read(
+        &mut self,
+        acquire: &Acquire,
+        ticket: Ticket,
+        read: Ruling,
+        now: LocalTime,
+    ) -> Step {
+        let (Acquire { call, wait_ms }, Ruling { is_permitted, standing }) = (acquire, read);
+        let time = self.observe(standing.time, now);
+        if is_permitted {
+            return Step::Return(Decision::permitted(standing.remaining(call.rate, time)));
+        }
+        let mut new = Note::new(standing, ticket);
+        let known = self.notes.get_mut(&call.key);
+        let is_new = known.is_none();
+        let note = known.unwrap_or(&mut new);
+        note.update(standing, ticket);
+        let predicted = note.predict(call, time, self.seed);
+        if predicted.retry_after <= Duration::from_millis(*wait_ms) {
+            return self.write(call, now);
+        }
+        (note.rejected_at, note.rejected_at_that_instant) = (now, 0);
+        if is_new {
+            self.add_rejected(call.key, new);
+        }
+        Step::Return(predicted)
+    }
+
+    /// Learns from the response to a write, and returns the call's result.
+    pub(super) fn after_write(
+        &mut self,
+        acquire: &Acquire,
+        ticket: Ticket,
+        ruling: Ruling,
+        now: LocalTime,
+    ) -> Decision {
+        let (Acquire { call, wait_ms }, Ruling { is_permitted, standing }) = (acquire, ruling);
+        // An estimate that is ahead of a later log entry shows that cluster time has paused.
+        if self.clock.is_some_and(|(_, at)| at <= ticket.sent) && self.time(ticket.sent) > standing.time {
+            self.clock = None;
+        }
+        let time = self.observe(standing.time, now);
+        let remaining = standing.remaining(call.rate, standing.time);
+        let Some(note) = self.notes.get_mut(&call.key) else {
+            if is_permitted {
+                self.streak = self.streak.saturating_sub(2);
+                return Decision::permitted(remaining);
+            }
+            self.add_rejected(call.key, Note { losses: 1, ..Note::new(standing, ticket) });
+            return rejection(call, &standing, time);
+        };
+        // The response to a call that has waited includes later writes too, which would then count twice.
+        if !is_permitted || *wait_ms == 0 {
+            note.update(standing, ticket);
+        }
+        if is_permitted {
+            note.losses = note.losses.saturating_sub(1);
+            if now > note.rejected_at + CALM {
+                self.notes.remove(&call.key);
+            }
+            return Decision::permitted(remaining);
+        }
+        note.losses = (note.losses + 1).min(DELAYS_MS.len() - 1);
+        note.rejected_at = now;
+        let (exact, predicted) = (rejection(call, &standing, time), note.predict(call, time, self.seed));
+        Decision { retry_after: exact.retry_after.max(predicted.retry_after), ..exact }
+    }
+
+    /// Records that this client is resetting a key. The note keeps earlier responses from bringing back the
+    /// old bucket.
+    pub(super) fn reset(&mut self, key: Digest, now: LocalTime) {
+        let standing = Standing { time: self.time(now), ..Standing::default() };
+        let ticket = self.ticket(key, 0, now);
+        self.add(key, Note::new(standing, ticket));
+    }
+
+    fn write(&mut self, call: &Call, now: LocalTime) -> Step {
+        Step::Write(self.ticket(call.key, call.cost, now))
+    }
+
+    fn ticket(&mut self, key: Digest, cost: u64, sent: LocalTime) -> Ticket {
+        self.serial += 1;
+        let written = self.notes.get_mut(&key).map_or(0, |note| {
+            note.written += u128::from(cost);
+            note.written
+        });
+        Ticket { serial: self.serial, sent, written }
+    }
+
+    fn add_rejected(&mut self, key: Digest, note: Note) {
+        self.streak = (self.streak + 1).min(2 * FLOODED);
+        self.add(key, note);
+    }
+
+    fn add(&mut self, key: Digest, note: Note) {
+        if self.notes.len() >= MAX_NOTES {
+            // Keys are hashes, so the neighbor is a random note.
+            let neighbor = self.notes.range(key..).chain(&self.notes).next().map(|(other, _)| *other);
+            self.notes.remove(&neighbor.unwrap_or(key));
+        }
+        self.notes.insert(key, note);
+    }
+
+    /// Returns a time that the cluster has reached by `now`, unless it was without a leader in the meantime.
+    fn time(&self, now: LocalTime) -> ClusterTime {
+        self.clock.map_or(ClusterTime::ZERO, |(time, at)| {
+            ClusterTime(time.0.saturating_add(now.since(at).as_millis().try_into().unwrap_or(u64::MAX)))
+        })
+    }
+
+    /// Records that the cluster has reached `time`, and returns the new estimate.
+    fn observe(&mut self, time: ClusterTime, now: LocalTime) -> ClusterTime {
+        if self.clock.is_none() || time > self.time(now) {
+            self.clock = Some((time, now));
+        }
+        self.time(now)
+    }
+}
+
+/// Returns what a call would have got at the time of a read. It ignores the client's estimate of the time,
+/// which only a write can correct.
+pub(super) fn peeked(call: &Call, standing: &Standing) -> Decision {
+    if standing.ready_at(call.rate, call.cost.into()) <= standing.time {
+        Decision::permitted(standing.remaining(call.rate, standing.time))
+    } else {
+        rejection(call, standing, standing.time)
+    }
+}
+
+fn rejection(call: &Call, standing: &Standing, time: ClusterTime) -> Decision {
+    let retry_after =
+        standing.ready_at(call.rate, call.cost.into()).since(time).max(Duration::from_millis(1));
+    Decision::rejected(standing.remaining(call.rate, time).min(call.cost - 1), retry_after)
+}

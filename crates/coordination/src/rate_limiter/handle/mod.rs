@@ -1,0 +1,360 @@
+//! The client-side handle to a rate limiter.
+
+mod forecast;
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use atomix_resource::grant::{Denied, Refusal, Requests, Verdict};
+use atomix_resource::idempotency::{Keyable, KeyedRequest};
+use atomix_resource::{
+    Consistency, Handle, LocalTime, ResourceError, ResourceHandle, Session, Sharing, open,
+};
+use futures_lite::future::yield_now;
+use futures_util::future::Either;
+use parking_lot::Mutex;
+
+use self::forecast::{Forecast, Step, Ticket, peeked};
+use super::error::RateLimitError;
+use super::op::{Acquire, Call, Digest, Inspect, Inspection, Peek, Reset, Ruling};
+use super::rate::{Rate, milliseconds};
+use super::state::RateLimiter;
+
+/// How long a timed wait may overrun its limit. Giving up exactly on time would waste the permits of a call
+/// that is served at the last moment.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// Whether a rate limiter permitted a call, and what that leaves for further calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use = "the call may have been rejected, so you must check `is_permitted()`"]
+pub struct Decision {
+    is_permitted: bool,
+    remaining: u64,
+    retry_after: Duration,
+}
+
+impl Decision {
+    fn permitted(remaining: u64) -> Self {
+        Decision { is_permitted: true, remaining, retry_after: Duration::ZERO }
+    }
+
+    fn rejected(remaining: u64, retry_after: Duration) -> Self {
+        Decision { is_permitted: false, remaining, retry_after }
+    }
+
+    /// Returns `true` if the call may go ahead.
+    #[must_use]
+    pub fn is_permitted(&self) -> bool {
+        self.is_permitted
+    }
+
+    /// Returns how many permits the key has left. This is zero while other calls are waiting for the key.
+    #[must_use]
+    pub fn remaining(&self) -> u64 {
+        self.remaining
+    }
+
+    /// Returns how long to wait before you repeat a rejected call, or zero if the call was permitted.
+    ///
+    /// The time is rounded up. After it, the call succeeds unless other calls came first or the cluster was
+    /// without a leader.
+    #[must_use]
+    pub fn retry_after(&self) -> Duration {
+        self.retry_after
+    }
+}
+
+/// A handle to a rate limiter, which limits how often something happens for each key.
+///
+/// You get this handle from `atomix.rate_limiter(path, rate)`. See the
+/// [module documentation](crate::rate_limiter) for the guarantees and an example.
+///
+/// The handle is cheap to clone, and all clones refer to the same limiter. You should keep it instead of
+/// opening it for each call, because opening is a write.
+#[derive(Clone)]
+pub struct DistributedRateLimiter {
+    shared: Arc<Shared>,
+    rate: Option<Rate>,
+    call_id: Option<Digest>,
+    keyed: Option<KeyedRequest>,
+}
+
+/// The state that all of a client's handles to one limiter share.
+struct Shared {
+    requests: Arc<Requests<RateLimiter>>,
+    forecast: Mutex<Forecast>,
+}
+
+/// # Taking permits
+impl DistributedRateLimiter {
+    /// Takes `cost` permits from the bucket of `key` if they are free now, and otherwise takes none.
+    ///
+    /// The call is also rejected while other calls are waiting for the same key. If you drop the future, the
+    /// call may still be charged.
+    ///
+    /// # Errors
+    /// - [`RateLimitError::InvalidRate`] or [`RateLimitError::InvalidCost`] if the call can never be
+    ///   permitted.
+    /// - [`RateLimitError::Resource`] if the cluster can't decide, for example during an outage. Your
+    ///   application must then choose whether to go ahead. If the outcome is unknown, the call may have been
+    ///   charged.
+    pub fn try_acquire(
+        &self,
+        key: &str,
+        cost: u64,
+    ) -> impl Future<Output = Result<Decision, RateLimitError>> + Send + use<> {
+        self.acquire_for(key, cost, Duration::ZERO)
+    }
+
+    /// Waits until the bucket of `key` has `cost` permits, and takes them.
+    ///
+    /// The waiting calls of all clients are served in the order of their arrival, so cheap calls can't starve
+    /// an expensive one.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the call loses its place in line and isn't charged. Only permits that were
+    /// granted before the cancellation reached the cluster remain used.
+    ///
+    /// # Errors
+    /// Returns [`RateLimitError::QueueFull`] if too many calls are already waiting. Also fails for the same
+    /// reasons as [`DistributedRateLimiter::try_acquire`].
+    pub fn acquire(
+        &self,
+        key: &str,
+        cost: u64,
+    ) -> impl Future<Output = Result<(), RateLimitError>> + Send + use<> {
+        let pass = |call| self.shared.requests.pass(&Acquire { call, wait_ms: u64::MAX }, None);
+        let passing = self.call(key, cost).map(pass);
+        async move { passing?.await.map(drop).map_err(RateLimitError::of) }
+    }
+
+    /// Like [`DistributedRateLimiter::acquire`], but waits only if the call's turn is expected within
+    /// `limit`. Otherwise, the call is rejected immediately.
+    ///
+    /// If the turn is late or the cluster is unreachable, the call is rejected one second after `limit`. With
+    /// a `limit` of zero, this method is the same as [`DistributedRateLimiter::try_acquire`].
+    ///
+    /// # Errors
+    /// Fails for the same reasons as [`DistributedRateLimiter::acquire`].
+    pub fn acquire_for(
+        &self,
+        key: &str,
+        cost: u64,
+        limit: Duration,
+    ) -> impl Future<Output = Result<Decision, RateLimitError>> + Send + use<> {
+        let shared = &self.shared;
+        let begun = self.call(key, cost).map(|call| {
+            let (acquire, now) = (Acquire { call, wait_ms: milliseconds(limit) }, shared.now());
+            let until = now + limit.saturating_add(GRACE);
+            let step = shared.forecast.lock().begin(&acquire, now);
+            match step {
+                Step::Write(ticket) => Either::Left(shared.write(acquire, ticket, until)),
+                Step::Read(ticket) => {
+                    Either::Right(Either::Left(Box::pin(shared.read_first(acquire, ticket, until))))
+                }
+                Step::Return(decision) => Either::Right(Either::Right(async move {
+                    // A loop of rejected calls must not keep the runtime from running other tasks.
+                    yield_now().await;
+                    Ok(decision)
+                })),
+            }
+        });
+        async move { begun?.await }
+    }
+
+    /// Returns whether a call would be permitted now, without taking any permits.
+    ///
+    /// This is a linearizable read, which needs only the `read` permission. It can miss up to one second of
+    /// refill.
+    ///
+    /// # Errors
+    /// Fails if the rate or the cost is invalid.
+    ///
+    #[doc = atomix_resource::errors_doc!(read)]
+    pub fn peek(
+        &self,
+        key: &str,
+        cost: u64,
+    ) -> impl Future<Output = Result<Decision, RateLimitError>> + Send + use<> {
+        let begun = self.call(key, cost).map(|call| (call, self.shared.read(&call)));
+        async move {
+            let (call, read) = begun?;
+            Ok(peeked(&call, &read.await?.1.standing))
+        }
+    }
+
+    /// Refills the bucket of `key`, for example after a successful login.
+    ///
+    /// Waiting calls get the new permits first. Other clients may keep rejecting the key for up to 100 ms.
+    ///
+    /// # Errors
+    #[doc = atomix_resource::errors_doc!(write)]
+    pub fn reset(&self, key: &str) -> impl Future<Output = Result<(), RateLimitError>> + Send + use<> {
+        let (key, handle, now) = (Digest::of(key), self.shared.handle(), self.shared.now());
+        let keyed = self.keyed.as_ref().map(|request| handle.keyed(request));
+        let reset = keyed.as_ref().unwrap_or(handle).command(&Reset { key });
+        self.shared.forecast.lock().reset(key, now);
+        reset.reply()
+    }
+
+    /// Returns the number of active keys and of waiting calls.
+    ///
+    /// # Errors
+    #[doc = atomix_resource::errors_doc!(read)]
+    pub fn inspect(&self) -> impl Future<Output = Result<Inspection, RateLimitError>> + Send + use<> {
+        self.shared.handle().query(&Inspect {}, Consistency::Linearizable).reply()
+    }
+
+    fn call(&self, key: &str, cost: u64) -> Result<Call, RateLimitError> {
+        let rate =
+            self.rate.ok_or(RateLimitError::InvalidRate("this handle has none, so call `with_rate`"))?;
+        rate.check(cost)?;
+        let key = Digest::of(key);
+        let id = self.call_id.map(|id| {
+            let numbers = [rate.limit, rate.period_ms, rate.burst, cost].map(u64::to_le_bytes);
+            Digest::of([&id.0, &key.0, numbers.as_flattened()].concat())
+        });
+        Ok(Call { key, rate, cost, id })
+    }
+}
+
+/// # Options, path and opening
+impl DistributedRateLimiter {
+    /// Returns a handle to the same limiter whose calls use another rate, such as the rate of a tenant's
+    /// plan.
+    #[must_use]
+    pub fn with_rate(&self, rate: Rate) -> Self {
+        DistributedRateLimiter { rate: Some(rate), ..self.clone() }
+    }
+
+    /// Returns a handle for one call that you may have to repeat after an unknown outcome.
+    ///
+    /// For 60 seconds after the call was permitted, any client's call with the same ID, key, rate and cost is
+    /// permitted without a charge. The ID must therefore be unique, and must not come from the user whom you
+    /// are limiting. You don't need an ID for the client's automatic retries, which are always charged once.
+    #[must_use]
+    pub fn with_call_id(&self, id: &str) -> Self {
+        DistributedRateLimiter { call_id: Some(Digest::of(id)), ..self.clone() }
+    }
+
+    /// Returns the rate of this handle's calls, or `None` if the handle came from `atomix.get`.
+    #[must_use]
+    pub fn rate(&self) -> Option<Rate> {
+        self.rate
+    }
+
+    /// Returns the path of the rate limiter.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        self.shared.handle().path()
+    }
+
+    /// Returns a handle with the given rate to the limiter at `path`, creating the limiter if it doesn't
+    /// exist.
+    ///
+    /// This method is for code that has only a [`Session`], such as a test without a cluster. Applications
+    /// should normally call `atomix.rate_limiter(path, rate)` instead.
+    ///
+    /// # Errors
+    /// Returns [`RateLimitError::InvalidRate`] if the rate is invalid.
+    ///
+    #[doc = atomix_resource::errors_doc!(open)]
+    pub fn open(
+        session: &Arc<dyn Session>,
+        path: &str,
+        rate: Rate,
+    ) -> impl Future<Output = Result<Self, RateLimitError>> + Send + use<> {
+        let opening = rate.check(1).map(|()| open::<Self>(session, path, &(), Sharing::Shared));
+        async move { Ok(opening?.await?.with_rate(rate)) }
+    }
+}
+
+impl Shared {
+    fn handle(&self) -> &Handle<RateLimiter> {
+        self.requests.handle()
+    }
+
+    fn now(&self) -> LocalTime {
+        self.handle().session().now()
+    }
+
+    fn read(&self, call: &Call) -> atomix_resource::Call<Ruling> {
+        self.handle().query(&Peek { key: call.key, id: call.id }, Consistency::Linearizable)
+    }
+
+    /// Reads the key immediately, and then sends the call unless it would be rejected.
+    fn read_first(
+        self: &Arc<Self>,
+        acquire: Acquire,
+        ticket: Ticket,
+        until: LocalTime,
+    ) -> impl Future<Output = Result<Decision, RateLimitError>> + Send + use<> {
+        let (shared, read) = (self.clone(), self.read(&acquire.call));
+        async move {
+            let (read, now) = (read.await?.1, shared.now());
+            let step = shared.forecast.lock().after_read(&acquire, ticket, read, now);
+            match step {
+                Step::Return(decision) => Ok(decision),
+                Step::Read(ticket) | Step::Write(ticket) => shared.write(acquire, ticket, until).await,
+            }
+        }
+    }
+
+    /// Sends the call immediately. If it has to wait, it gives up at `until`.
+    fn write(
+        self: &Arc<Self>,
+        acquire: Acquire,
+        ticket: Ticket,
+        until: LocalTime,
+    ) -> impl Future<Output = Result<Decision, RateLimitError>> + Send + use<> {
+        let ruling = if acquire.wait_ms == 0 {
+            let command = self.handle().command(&acquire);
+            Either::Left(async move {
+                match command.await? {
+                    (index, Verdict::Granted(ruling)) => Ok((index, ruling)),
+                    (_, Verdict::Refused(refusal)) => Err(Denied::Refused(refusal)),
+                    (_, Verdict::Waiting) => Err(ResourceError::Undecodable.into()),
+                }
+            })
+        } else {
+            Either::Right(self.requests.pass(&acquire, Some(until)))
+        };
+        let shared = self.clone();
+        async move {
+            let (result, now) = (ruling.await, shared.now());
+            match result {
+                Ok((_, ruling)) => Ok(shared.forecast.lock().after_write(&acquire, ticket, ruling, now)),
+                Err(Denied::Refused(Refusal::TimedOut)) => Ok(Decision::rejected(0, GRACE)),
+                Err(denied) => Err(RateLimitError::of(denied)),
+            }
+        }
+    }
+}
+
+impl ResourceHandle for DistributedRateLimiter {
+    type State = RateLimiter;
+
+    fn from_handle(handle: Handle<RateLimiter>) -> Self {
+        let forecast = Mutex::new(Forecast::new(handle.instance().0));
+        let create = || Arc::new(Shared { requests: Requests::new(handle.clone()), forecast });
+        let shared = handle.shared(Shared::handle, create);
+        DistributedRateLimiter { shared, rate: None, call_id: None, keyed: None }
+    }
+}
+
+/// Only `reset` carries the idempotency key. Calls for permits use [`DistributedRateLimiter::with_call_id`].
+impl Keyable for DistributedRateLimiter {
+    fn keyed(&self, request: &KeyedRequest) -> Self {
+        DistributedRateLimiter { keyed: Some(request.clone()), ..self.clone() }
+    }
+}
+
+impl fmt::Debug for DistributedRateLimiter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DistributedRateLimiter")
+            .field("path", &self.path())
+            .field("rate", &self.rate)
+            .finish_non_exhaustive()
+    }
+}

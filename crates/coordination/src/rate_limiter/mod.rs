@@ -1,0 +1,65 @@
+//! A rate limiter, which lets all instances of a service share a limit on how often something happens.
+//!
+//! One limiter keeps a separate token bucket for each key, such as a user, a tenant or a partner's host. A
+//! bucket starts with the [`Rate`]'s *burst* of permits, and refills at a steady pace. A call takes as many
+//! permits as its *cost*, or none if it is rejected. The cluster forgets a key about a second after its
+//! bucket is full again, and removes a limiter that has no keys and that no client has open.
+//!
+//! # Example
+#![doc = example!(r#"
+let logins = DistributedRateLimiter::open(&session, "/logins", Rate::per_minute(2)).await?;
+assert!(logins.try_acquire("ada", 1).await?.is_permitted());
+assert_eq!(logins.try_acquire("ada", 1).await?.remaining(), 0);
+
+let third = logins.try_acquire("ada", 1).await?;
+assert!(!third.is_permitted());
+assert_eq!(third.retry_after(), Duration::from_secs(30));
+
+logins.reset("ada").await?;
+assert!(logins.peek("ada", 2).await?.is_permitted());
+"#)]
+//!
+//! # The guarantee
+//!
+//! Take any interval of real time of length `T`, and the calls for one key that start and are permitted
+//! within it. Their costs add up to at most `burst + limit × (T + 1 ms) / period`, unless the key was reset.
+//! `T` is measured by the leaders' monotonic clocks, and the clients' clocks don't matter.
+//!
+//! The bound also holds across leader changes and restarts, because each permit is committed to the log
+//! before the call returns. Buckets don't refill while the cluster has no leader. A cluster that was restored
+//! from a backup has the buckets of that backup.
+//!
+//! The limiter controls when calls are permitted. If your task is delayed afterward, its request can reach
+//! the other system closer to the next one.
+//!
+//! # Changing the rate
+//!
+//! The servers don't store a rate, because each call carries the rate of its handle. A new rate therefore
+//! takes effect immediately, and the permits that a key has already used count toward it. While two releases
+//! use different rates for one key, the bound holds for the larger burst and the faster rate. To enforce two
+//! limits together, such as one per second and one per day, you must use two keys or two limiters.
+//!
+//! # Rejections are cheap
+//!
+//! A permitted call is a write. After a rejection, the client works out from the key's bucket which further
+//! calls would be rejected too, and answers them itself for up to 100 ms. It then checks the bucket with a
+//! read. A client therefore notices another client's [`reset`](DistributedRateLimiter::reset) within 100 ms.
+//!
+//! If other clients keep taking the permits first, a client also reads before it writes, and leaves each new
+//! permit to the others for a random time of up to 100 ms. [`Decision::retry_after`] includes that time.
+
+mod bucket;
+mod error;
+mod handle;
+#[doc(hidden)]
+pub mod op;
+mod rate;
+mod state;
+#[cfg(test)]
+mod tests;
+
+pub use self::error::RateLimitError;
+pub use self::handle::{Decision, DistributedRateLimiter};
+pub use self::op::Inspection;
+pub use self::rate::Rate;
+pub use self::state::RateLimiter;

@@ -1,0 +1,93 @@
+//! The operations that clients send to a rate limiter.
+//!
+//! These types are part of the wire format. A released operation must never change, and a new operation gets
+//! the next unused number.
+
+use atomix_resource::grant::Verdict;
+use atomix_resource::{Sequence, operations};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+pub use super::bucket::{Bucket, Standing};
+use super::rate::Rate;
+
+operations! {
+    /// The commands and queries that a rate limiter supports.
+    pub struct RateLimiterOperations;
+    commands {
+        /// Takes permits. If they aren't free, the call waits in line, provided that its turn is expected
+        /// within `wait_ms`. Both a permit and a rejection arrive as `Verdict::Granted`.
+        1: Acquire(call: Call, wait_ms: u64) -> Verdict<Ruling>,
+        /// Cancels an earlier [`Acquire`] from the same resource instance. Returns whether that call was
+        /// still waiting.
+        2: Leave(request: Sequence) -> bool [for_readers, frees],
+        /// Refills the bucket of a key.
+        3: Reset(key: Digest) -> () [frees],
+    }
+    queries {
+        /// Returns the state of a key. The ruling is a permit only if the call with this ID was already
+        /// charged.
+        4: Peek(key: Digest, id: Option<Digest>) -> Ruling,
+        /// Returns the number of keys and of waiting calls.
+        5: Inspect() -> Inspection,
+    }
+    close { 6 }
+}
+
+/// The first 16 bytes of a SHA-256 hash. The servers see only the hashes of keys and call IDs, so each key
+/// takes the same small amount of memory, and nobody can choose a key that shares the bucket of a given one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Digest(pub [u8; 16]);
+
+impl Digest {
+    pub(super) fn of(bytes: impl AsRef<[u8]>) -> Self {
+        let hash = Sha256::digest(bytes);
+        Digest(std::array::from_fn(|position| hash[position]))
+    }
+}
+
+/// Compares digests as integers, which avoids a call to `memcmp` at each step through a tree.
+impl Ord for Digest {
+    #[inline]
+    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
+        u128::from_be_bytes(self.0).cmp(&u128::from_be_bytes(other.0))
+    }
+}
+
+impl PartialOrd for Digest {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+/// A request for permits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Call {
+    /// The key whose bucket pays for the call.
+    pub key: Digest,
+    /// The rate to check the call against.
+    pub rate: Rate,
+    /// The number of permits.
+    pub cost: u64,
+    /// Identifies the call across sessions, so that its retries aren't charged.
+    pub id: Option<Digest>,
+}
+
+/// The servers' decision on a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ruling {
+    /// Whether the call has its permits.
+    pub is_permitted: bool,
+    /// The state of the key after the call.
+    pub standing: Standing,
+}
+
+/// The status of a rate limiter.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inspection {
+    /// The number of keys that the cluster remembers, because they have used permits recently.
+    pub keys: u64,
+    /// The number of calls that are waiting for permits.
+    pub waiting: u64,
+}

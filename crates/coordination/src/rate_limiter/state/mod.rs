@@ -1,0 +1,236 @@
+//! The replicated state of a rate limiter.
+//!
+//! A call is charged in the log entry that permits it, even if it had to wait. A waiting call that is
+//! canceled therefore costs nothing, and permits never have to be given back. One timer serves all lines and
+//! removes all idle keys.
+
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
+mod ledger;
+mod lines;
+
+use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict};
+use atomix_resource::limits::LOCK_WAITERS;
+use atomix_resource::{
+    Answer, Apply, BadConfiguration, Bytes, Caller, ClusterTime, CommandContext, Context, Deletion, Hooks,
+    Measure, Operation, Participants, QueryContext, Resource, SessionId, SizeChange, Slice, StateSize,
+    TimerId, memory,
+};
+use serde::{Deserialize, Serialize};
+
+use self::ledger::{ID_SIZE, KEY_SIZE, Ledger};
+use self::lines::Lines;
+use super::op::{
+    Acquire, Call, Digest, Inspect, Inspection, Leave, Peek, RateLimiterOperations, Reset, Ruling, Standing,
+};
+
+/// The maximum number of waiting calls that one log entry serves or removes.
+const CALLS_PER_ENTRY: usize = 64;
+/// The maximum number of keys and call IDs that one log entry checks for expiry.
+const EXPIRIES_PER_ENTRY: usize = 256;
+/// A waiting call is in up to four trees, so it counts as this many ordinary requests.
+const REQUESTS_PER_CALL: usize = 3;
+
+/// The server-side state of a rate limiter: the bucket of each active key, and the waiting calls.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct RateLimiter {
+    ledger: Ledger,
+    lines: Lines,
+    /// The pending timer and its time. Invariant: that time is the earliest turn or expiry.
+    timer: Option<(TimerId, ClusterTime)>,
+}
+
+impl Resource for RateLimiter {
+    const KIND: &'static str = "std/rate-limiter";
+    const IS_REMOVED_UNUSED: bool = true;
+    const HOOKS: Hooks<Self> = Hooks {
+        state_size: Some(Self::state_size),
+        size_change: Self::size_change,
+        read_in_pieces: Hooks::IN_PIECES,
+        ..Hooks::NONE
+    };
+    type Operations = RateLimiterOperations;
+    type Configuration = ();
+    type Event = GrantEvent<Ruling>;
+
+    fn create((): ()) -> Result<Self, BadConfiguration> {
+        Ok(RateLimiter::default())
+    }
+
+    fn timer_fired(&mut self, cx: &mut Context<'_>, _: TimerId) {
+        self.timer = None;
+        for _ in 0..CALLS_PER_ENTRY {
+            let Some((_, key)) = self.lines.next_turn().filter(|(turn, _)| *turn <= cx.time()) else { break };
+            self.serve_first(cx, key);
+            self.plan(key);
+        }
+        self.ledger.sweep(cx.time(), EXPIRIES_PER_ENTRY);
+        self.set_timer(cx);
+    }
+
+    fn session_ended(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {
+        for _ in 0..CALLS_PER_ENTRY {
+            let Some(caller) = self.lines.any_of(session) else { return Slice::Done };
+            self.leave(cx, caller);
+        }
+        Slice::More
+    }
+
+    fn deletion_asked(&mut self, cx: &mut Context<'_>, _: bool) -> Deletion {
+        for (_, caller, _) in self.lines.iter() {
+            decide(cx, caller, Verdict::Refused(Refusal::Deleted));
+        }
+        Deletion::Now
+    }
+
+    fn is_idle(&self) -> bool {
+        self.timer.is_none()
+    }
+
+    fn participants(&self, list: &mut Participants) {
+        for (index, caller, Call { cost, .. }) in self.lines.iter() {
+            let permits = if cost == 1 { "1 permit".into() } else { format!("{cost} permits") };
+            list.waiter(caller.session).detail(permits).since_entry(index);
+        }
+    }
+}
+
+fn decide(cx: &mut Context<'_>, caller: Caller, verdict: Verdict<Ruling>) {
+    cx.publish([caller], &GrantEvent::Decided { request: caller.sequence, verdict });
+}
+
+/// Returns a time from which a call that is first in line can be served.
+fn turn_of(ledger: &Ledger, call: Call) -> ClusterTime {
+    let bucket = ledger.bucket(call.key).filter(|_| !ledger.was_charged(call.id));
+    bucket.unwrap_or_default().ready_at(call.rate, call.cost.into())
+}
+
+impl RateLimiter {
+    fn standing(&self, key: Digest, time: ClusterTime) -> Standing {
+        Standing { time, bucket: self.ledger.bucket(key).unwrap_or_default(), queued: self.lines.cost(key) }
+    }
+
+    fn serve_first(&mut self, cx: &mut Context<'_>, key: Digest) {
+        let Some((caller, call)) = self.lines.first(key) else { return };
+        if cx.has_ended(caller.session) {
+            self.lines.leave(caller);
+        } else if turn_of(&self.ledger, call) <= cx.time() {
+            self.lines.leave(caller);
+            if !self.ledger.was_charged(call.id) {
+                self.ledger.charge(call, cx.time());
+            }
+            let ruling = Ruling { is_permitted: true, standing: self.standing(key, cx.time()) };
+            decide(cx, caller, Verdict::Granted(ruling));
+        }
+    }
+
+    fn leave(&mut self, cx: &mut Context<'_>, caller: Caller) -> bool {
+        let Some(key) = self.lines.leave(caller) else { return false };
+        self.plan(key);
+        self.set_timer(cx);
+        true
+    }
+
+    fn plan(&mut self, key: Digest) {
+        self.lines.plan(key, |call| turn_of(&self.ledger, call));
+    }
+
+    /// Moves the timer to the earliest turn or expiry. If that is overdue, the next log entry continues the
+    /// work.
+    fn set_timer(&mut self, cx: &mut Context<'_>) {
+        let turn = self.lines.next_turn().map(|(turn, _)| turn);
+        let earliest = turn.into_iter().chain(self.ledger.next_due()).min();
+        if self.timer.map(|(_, time)| time) == earliest {
+            return;
+        }
+        if let Some((timer, _)) = self.timer {
+            cx.cancel_timer(timer);
+        }
+        self.timer = earliest.map(|time| (cx.set_timer(time), time));
+    }
+
+    fn state_size(&self) -> StateSize {
+        self.ledger.size().with_requests(REQUESTS_PER_CALL * self.lines.len())
+    }
+
+    /// Reports no growth for a known key, so that its calls are still decided when the quota is full.
+    fn size_change(&self, measure: Measure, _: Caller, command: u16, body: &Bytes) -> Option<SizeChange> {
+        let body = (command == Acquire::NUMBER).then_some(body)?;
+        let Acquire { call, wait_ms } = postcard::from_bytes(body).ok()?;
+        let is_new_id = call.id.is_some() && !self.ledger.was_charged(call.id);
+        let parts = [
+            (self.ledger.bucket(call.key).is_none(), KEY_SIZE),
+            (is_new_id, ID_SIZE),
+            (wait_ms > 0, (0, REQUESTS_PER_CALL * memory::REQUEST)),
+        ];
+        let added =
+            parts.into_iter().filter(|(is_added, _)| *is_added).map(|(_, (bytes, memory))| match measure {
+                Measure::Bytes => bytes,
+                Measure::Memory => memory,
+            });
+        Some(SizeChange::adding(added.sum()))
+    }
+}
+
+impl Apply<Acquire> for RateLimiter {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Acquire { call, wait_ms }: Acquire) -> Verdict<Ruling> {
+        if call.rate.check(call.cost).is_err() {
+            return Verdict::Refused(Refusal::TooMany);
+        }
+        let standing = self.standing(call.key, cx.time());
+        if self.ledger.was_charged(call.id) {
+            return Verdict::Granted(Ruling { is_permitted: true, standing });
+        }
+        let needed_ms = standing.ready_at(call.rate, call.cost.into()).0.saturating_sub(cx.time().0);
+        let verdict = if needed_ms == 0 {
+            let bucket = self.ledger.charge(call, cx.time());
+            Verdict::Granted(Ruling { is_permitted: true, standing: Standing { bucket, ..standing } })
+        } else if needed_ms > wait_ms {
+            Verdict::Granted(Ruling { is_permitted: false, standing })
+        } else if self.lines.len() >= LOCK_WAITERS {
+            Verdict::Refused(Refusal::QueueFull)
+        } else {
+            self.lines.join(cx.index(), cx.caller(), call);
+            self.plan(call.key);
+            Verdict::Waiting
+        };
+        self.set_timer(cx);
+        verdict
+    }
+}
+
+impl Apply<Leave> for RateLimiter {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Leave { request }: Leave) -> bool {
+        let caller = Caller { sequence: request, ..cx.caller() };
+        self.leave(cx, caller)
+    }
+}
+
+impl Apply<Reset> for RateLimiter {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Reset { key }: Reset) {
+        self.ledger.remove(key);
+        self.plan(key);
+        self.set_timer(cx);
+    }
+}
+
+impl Answer<Peek> for RateLimiter {
+    fn answer(&self, cx: &QueryContext, Peek { key, id }: Peek) -> Ruling {
+        Ruling { is_permitted: self.ledger.was_charged(id), standing: self.standing(key, cx.time()) }
+    }
+}
+
+impl Answer<Inspect> for RateLimiter {
+    fn answer(&self, _: &QueryContext, _: Inspect) -> Inspection {
+        Inspection { keys: self.ledger.keys() as u64, waiting: self.lines.len() as u64 }
+    }
+}
+
+impl Granting for RateLimiter {
+    type Grant = Ruling;
+    type Leave = Leave;
+
+    fn told(event: GrantEvent<Ruling>) -> Option<GrantEvent<Ruling>> {
+        Some(event)
+    }
+}

@@ -1,0 +1,101 @@
+//! Tests the routes for rate limiters.
+
+use atomix::{Cluster, Rate};
+use atomix_http::Gateway;
+use serde_json::json;
+
+use crate::support::{Http, World, sleep_ms, timed};
+
+const ACQUIRE: &str = "/v1/rate-limiters/acquire/r?key=a&limit=2&period_ms=2000";
+const PEEK: &str = "/v1/rate-limiters/peek/r?key=a&limit=2&period_ms=2000";
+const STATUS: &str = "/v1/rate-limiters/status/r";
+
+async fn start() -> World {
+    World::in_memory(Cluster::dev(1), |_| ()).await
+}
+
+async fn is_permitted(http: &Http, options: &str) -> bool {
+    http.post(&format!("{ACQUIRE}{options}"), "").await.ok()["permitted"].as_bool().unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_share_a_limit_with_rust_clients() {
+    let World { atomix, http, cluster: _cluster, .. } = start().await;
+    assert_eq!(http.get(PEEK).await.ok(), json!({"permitted": true, "remaining": 2, "retry_after_ms": 0}));
+    assert_eq!(http.get(STATUS).await.ok(), json!({"keys": 0, "waiting": 0}));
+    assert_eq!(atomix.exists("/r").await.unwrap(), None);
+
+    assert_eq!(
+        http.post(ACQUIRE, "").await.ok(),
+        json!({"permitted": true, "remaining": 1, "retry_after_ms": 0})
+    );
+    atomix
+        .rate_limiter("/r", Rate::per_second(1).with_burst(2))
+        .await
+        .unwrap()
+        .acquire("a", 1)
+        .await
+        .unwrap();
+    assert_eq!(http.get(PEEK).await.ok()["permitted"], false);
+    let rejected = http.post(ACQUIRE, "").await.ok();
+    assert_eq!(rejected["permitted"], false);
+    sleep_ms(rejected["retry_after_ms"].as_u64().unwrap()).await;
+    assert!(is_permitted(&http, "").await && !is_permitted(&http, "").await);
+    assert_eq!(http.post("/v1/rate-limiters/reset/r?key=a", "").await.status, 204);
+    assert!(is_permitted(&http, "&cost=2").await);
+
+    for invalid in ["&cost=3", "&cost=0", "&burst=0", "&limit=1", "&rate=1"] {
+        assert_eq!(
+            http.post(&format!("{ACQUIRE}{invalid}"), "").await.problem(),
+            (400, "malformed"),
+            "{invalid}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_at_another_gateway_is_charged_once_and_rejections_stay_out_of_the_log() {
+    let World { atomix, http, cluster: _cluster, .. } = start().await;
+    let other = Http::in_memory(Gateway::builder(&atomix).build().router());
+    let keyed = |http: &Http, key: &str| http.with("idempotency-key", key);
+    assert!(is_permitted(&keyed(&http, "first"), "&cost=2").await);
+    assert!(!is_permitted(&other, "").await);
+    let log = atomix.value::<u8>("/log").await.unwrap();
+    let index = async || {
+        log.set(&0).await.unwrap();
+        log.get_versioned().await.unwrap().unwrap().version.index().0
+    };
+    let before = index().await;
+    for key in 0..50 {
+        assert!(!is_permitted(&keyed(&other, &key.to_string()), "").await && !is_permitted(&other, "").await);
+    }
+    assert!(index().await < before + 10);
+    assert!(is_permitted(&keyed(&other, "first"), "&cost=2&wait_ms=10").await);
+    assert!(is_permitted(&keyed(&other, "0"), "&wait_ms=1500").await, "a rejected call is decided again");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_ends_with_its_turn_its_connection_or_its_gateway() {
+    let World { atomix, http, cluster: _cluster, .. } = start().await;
+    let slow = "/v1/rate-limiters/acquire/r?key=a&limit=1&period_ms=60000";
+    http.post(slow, "").await.ok();
+    let (reply, time) = timed(http.post(&format!("{slow}&wait_ms=50000"), "")).await;
+    assert_eq!((&reply.ok()["permitted"], time), (&json!(false), 0));
+
+    let waiting = format!("{slow}&wait_ms=70000");
+    tokio::select! {
+        reply = http.post(&waiting, "") => panic!("{reply:?}"),
+        () = sleep_ms(1_000) => {}
+    }
+    let gateway = Gateway::builder(&atomix).build();
+    let other = Http::in_memory(gateway.router());
+    let (reply, ()) = tokio::join!(other.post(&waiting, ""), async {
+        sleep_ms(1_000).await;
+        assert_eq!(http.get(STATUS).await.ok(), json!({"keys": 1, "waiting": 1}));
+        gateway.stop();
+    });
+    assert_eq!(reply.problem(), (504, "outcome-unknown"));
+    sleep_ms(100).await;
+    let (reply, time) = timed(http.post(&waiting, "")).await;
+    assert!(reply.ok()["permitted"] == true && (57_000..58_000).contains(&time), "{time}");
+}
