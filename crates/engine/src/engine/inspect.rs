@@ -51,8 +51,8 @@ impl Engine {
         self.autopilot.is_departing() || self.members.is_handing_over()
     }
 
-    /// Returns whether this server should take a snapshot before it is shut down, either because a resource
-    /// panicked or to replace corrupt files.
+    /// Returns whether this server should take a snapshot before it is shut down, because a resource
+    /// panicked, the ACL changed or its files are corrupt.
     #[must_use]
     pub fn owes_snapshot(&mut self) -> bool {
         self.snapshots.is_owed(&mut self.node)

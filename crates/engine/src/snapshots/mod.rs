@@ -124,8 +124,8 @@ impl Snapshots {
     ///
     /// A snapshot is normally due when the log has grown by both `snapshot_log_bytes` and the size of the
     /// previous snapshot (R6). A full disk lowers the first threshold and ignores the second, because only a
-    /// shorter log frees space. A panic, a backup, a repair or the need to reclaim space can also trigger a
-    /// snapshot.
+    /// shorter log frees space. A panic, a change to the ACL, a backup, a repair or the need to reclaim space
+    /// can also trigger a snapshot.
     pub(crate) fn begin(&mut self, node: &mut Node, leader: Option<&mut Leader>) {
         let Some(state) = node.has_state() else {
             return;
@@ -140,7 +140,7 @@ impl Snapshots {
         let applied = raft.applied_index();
         let wanted =
             |(index, until): (Index, LocalTime)| node.now < until && newest < index && index <= applied;
-        let is_wanted = self.wanted.is_some_and(wanted);
+        let is_wanted = self.wanted.is_some_and(wanted) || has_acl_change_in_log(node, state);
         let log_bytes = raft.bytes_since_snapshot();
         // Don't start a snapshot to reclaim space while a backup is actively reading, even if the disk is
         // full.
@@ -185,17 +185,18 @@ impl Snapshots {
         node.push(Output::TakeSnapshot(meta, source));
     }
 
-    /// Returns whether this server should take a snapshot before it shuts down, because of a panic (M5) or
-    /// corrupt files (D11).
+    /// Returns whether this server should take a snapshot before it shuts down, because of a panic (M5), a
+    /// change to the ACL (A1) or corrupt files (D11).
     ///
     /// The answer isn't known during a state machine call, so this returns `true` unless the call is hung.
     pub(crate) fn is_owed(&self, node: &mut Node) -> bool {
         let Some(state) = node.has_state() else {
             return !node.call_watch.hangs();
         };
-        (has_panic_in_log(node, state) || node.disk.repair.is_pending())
-            && self.can_be_written()
-            && !node.disk.full
+        let is_needed = has_panic_in_log(node, state)
+            || has_acl_change_in_log(node, state)
+            || node.disk.repair.is_pending();
+        is_needed && self.can_be_written() && !node.disk.full
     }
 
     /// Publishes a local snapshot that was written successfully.
@@ -403,6 +404,14 @@ fn has_panic_in_log(node: &mut Node, state: HasState) -> bool {
     node.raft
         .as_ref()
         .is_some_and(|raft| raft.snapshot_index() < panicked && panicked <= raft.applied_index())
+}
+
+/// Returns whether the ACL changed at an entry that no snapshot covers yet (A1). A restarted server only
+/// applies its log once there is a leader, so until then it checks clients against the ACL in its snapshot.
+fn has_acl_change_in_log(node: &Node, state: HasState) -> bool {
+    let (Some(raft), Some(access)) = (&node.raft, node.access()) else { return false };
+    let changed = node.table.get(state).index_of(access.version());
+    raft.snapshot_index() < changed && changed <= raft.applied_index()
 }
 
 /// If a log entry made a resource panic, discards the log up to and including that entry as soon as a
