@@ -2,8 +2,12 @@
 //!
 //! JSON has fewer types than a stored value. For example, bytes and a list of numbers look the same, and so
 //! do the map keys `7` and `"7"`. Without this step, reading a value and writing it back could change it.
+//!
+//! Nothing says which stored element an edited list element came from, because the user may also have added,
+//! removed or reordered elements. It therefore takes the types of the stored elements that fit it best. If
+//! those disagree about a type that JSON doesn't have, the edit is rejected.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use atomix::json::is_lossy;
 use atomix::resource::encoding::Any;
@@ -12,6 +16,11 @@ use atomix::{Version, Versioned};
 
 use crate::problem::{Code, Problem, Result};
 use crate::request::Condition;
+
+/// The maximum number of differently typed elements that an edited element is compared with.
+const MAX_SHAPES: usize = 64;
+/// The length of the longest list that may be a tuple.
+const MAX_TUPLE: usize = 16;
 
 /// Returns the value to write in place of `stored`.
 ///
@@ -24,22 +33,24 @@ pub(super) fn replacing(stored: Option<Versioned<Any>>, edited: &Any, condition:
         Condition::Version(expected) => version.index() == expected,
     };
     match stored.filter(|stored| holds(stored.version)) {
-        Some(stored) => conform(edited, &stored.value, "the value"),
+        Some(stored) => conform(edited, &stored.value, "the value", &mut 0),
         None => Ok(edited.clone()),
     }
 }
 
 /// Converts `new` to the types of `old`. `place` describes this part of the value in error messages.
-fn conform(new: &Any, old: &Any, place: &str) -> Result<Any> {
+///
+/// `untyped` counts the parts of `new` for which `old` has no type, such as those that replace a `null`.
+fn conform(new: &Any, old: &Any, place: &str, untyped: &mut usize) -> Result<Any> {
     let converted = match (new, old) {
-        (Any::List(new), Any::List(old)) => return conform_list(new, old, place),
-        (Any::Map(new), Any::Map(old)) => return conform_map(new, old),
+        (Any::List(new), Any::List(old)) => return conform_list(new, old, place, untyped),
+        (Any::Map(new), Any::Map(old)) => return conform_map(new, old, untyped),
         // Only a tag can produce such a value, so the caller chose its type.
         _ if is_lossy(new) => Some(new.clone()),
         _ if new.to_string() == old.to_string() => Some(old.clone()),
         // An optional value can be set or cleared.
+        (_, Any::Null | Any::Some(_)) => Some(without_type(new, untyped)),
         (Any::Null, _)
-        | (_, Any::Null | Any::Some(_))
         | (Any::Bool(_), Any::Bool(_))
         | (Any::Text(_), Any::Text(_))
         | (Any::Unsigned(_) | Any::Negative(_), Any::Unsigned(_) | Any::Negative(_)) => Some(new.clone()),
@@ -63,39 +74,144 @@ fn conform(new: &Any, old: &Any, place: &str) -> Result<Any> {
     })
 }
 
-/// Converts a list. An element that is unchanged or only moved keeps its stored form. Any other element takes
-/// the type of the old element at its position, or of the last old element if the list grew.
-fn conform_list(new: &[Any], old: &[Any], place: &str) -> Result<Any> {
-    let by_json: HashMap<String, &Any> = old.iter().map(|element| (element.to_string(), element)).collect();
+fn without_type(new: &Any, untyped: &mut usize) -> Any {
+    *untyped += 1;
+    new.clone()
+}
+
+/// Converts a list. An element that is unchanged or only moved keeps its stored form.
+fn conform_list(new: &[Any], old: &[Any], place: &str, untyped: &mut usize) -> Result<Any> {
     let place = format!("an element of {place}");
-    let elements = new.iter().enumerate().map(|(index, element)| {
-        let json = element.to_string();
-        let unmoved = old.get(index).filter(|old| old.to_string() == json);
-        if let Some(same) = unmoved.or_else(|| by_json.get(&json).copied()).filter(|_| !is_lossy(element)) {
-            return Ok(same.clone());
+    let [new_json, old_json] = [new, old].map(|list| Vec::from_iter(list.iter().map(Any::to_string)));
+    let mut by_json = HashMap::<&str, Examples<'_>>::new();
+    for (json, element) in old_json.iter().zip(old) {
+        by_json.entry(json).or_default().add(element);
+    }
+    // If no element was added, removed or moved, the list may be a tuple, whose types depend on the position.
+    let is_in_place = new.len() == old.len()
+        && new_json.iter().zip(&old_json).all(|(new, old)| new == old || !by_json.contains_key(&**new));
+    let examples = Examples::of(old);
+    let elements = new.iter().zip(&new_json).enumerate().map(|(index, (element, json))| {
+        if is_in_place {
+            let mut missing = 0;
+            let converted = conform(element, &old[index], &place, &mut missing)?;
+            if missing == 0 || !examples.is_lossy {
+                *untyped += missing;
+                return Ok(converted);
+            }
         }
-        old.get(index).or(old.last()).map_or_else(|| Ok(element.clone()), |old| conform(element, old, &place))
+        by_json.get(&**json).unwrap_or(&examples).conform(element, &place, untyped)
     });
     elements.collect::<Result<_>>().map(Any::List)
 }
 
-fn conform_map(new: &[(Any, Any)], old: &[(Any, Any)]) -> Result<Any> {
+fn conform_map(new: &[(Any, Any)], old: &[(Any, Any)], untyped: &mut usize) -> Result<Any> {
     let by_name: HashMap<String, &(Any, Any)> =
         old.iter().map(|entry| (field_name(&entry.0), entry)).collect();
     // A struct's field names are always strings. If none of the stored keys is a string, the value must be a
     // map, so new entries must have the same types as the existing ones.
-    let example = old.first().filter(|_| old.iter().all(|(key, _)| !matches!(key, Any::Text(_))));
+    let old_key = old.first().filter(|_| old.iter().all(|(key, _)| !matches!(key, Any::Text(_))));
+    let values = Examples::of(old.iter().map(|(_, value)| value));
+    let kept: HashSet<String> = new.iter().map(|(key, _)| field_name(key)).collect();
+    let removed = old.iter().filter(|(key, _)| !kept.contains(&field_name(key)));
+    let removed = Examples::of(removed.map(|(_, value)| value));
     let entries = new.iter().map(|(key, value)| {
         let name = field_name(key);
         let place = format!("the field `{}`", brief(&name));
         if let Some((key, old)) = by_name.get(&name) {
-            return Ok((key.clone(), conform(value, old, &place)?));
+            return Ok((key.clone(), conform(value, old, &place, untyped)?));
         }
-        let Some((old_key, old)) = example else { return Ok((key.clone(), value.clone())) };
-        let key = serde_json::from_str(&name).map_or_else(|_| key.clone(), |crate::json::Data(key)| key);
-        Ok((conform(&key, old_key, "a key")?, conform(value, old, &place)?))
+        if let Some((old_key, _)) = old_key {
+            let key = serde_json::from_str(&name).map_or_else(|_| key.clone(), |crate::json::Data(key)| key);
+            return Ok((conform(&key, old_key, "a key", untyped)?, values.conform(value, &place, untyped)?));
+        }
+        // A new string key may be a renamed one, or belong to a map whose values all have the same type.
+        // Otherwise, it is a new field, which can have any type.
+        let similar = if values.shapes.len() == 1 { &values } else { &removed };
+        let fits = |old: &&Any| conform(value, old, &place, &mut 0).is_ok();
+        *untyped += 1;
+        if similar.is_lossy && similar.values.iter().any(fits) {
+            return Ok((key.clone(), similar.conform(value, &place, untyped)?));
+        }
+        Ok((key.clone(), value.clone()))
     });
     entries.collect::<Result<_>>().map(Any::Map)
+}
+
+/// The stored values that an edited value may have come from, with one example of each shape.
+#[derive(Default)]
+struct Examples<'a> {
+    values: Vec<&'a Any>,
+    shapes: HashSet<String>,
+    is_lossy: bool,
+}
+
+impl<'a> Examples<'a> {
+    fn of(values: impl IntoIterator<Item = &'a Any>) -> Self {
+        let mut examples = Examples::default();
+        values.into_iter().for_each(|value| examples.add(value));
+        examples
+    }
+
+    fn add(&mut self, value: &'a Any) {
+        self.is_lossy |= is_lossy(value);
+        if self.shapes.insert(shape(value)) && self.values.len() < MAX_SHAPES {
+            self.values.push(value);
+        }
+    }
+
+    /// Converts `new` to the types of the examples that leave the fewest of its parts without a type.
+    fn conform(&self, new: &Any, place: &str, untyped: &mut usize) -> Result<Any> {
+        let (mut fitting, mut mismatch) = (Vec::new(), None);
+        for old in &self.values {
+            let mut missing = 0;
+            match conform(new, old, place, &mut missing) {
+                Ok(converted) => fitting.push((missing, converted)),
+                Err(problem) => mismatch = Some(problem),
+            }
+        }
+        // On a tie, prefer the value as it was typed, so that `2` doesn't become `2.0` without need.
+        fitting.sort_by_key(|(missing, converted)| (*missing, converted != new));
+        let mut fitting = fitting.into_iter();
+        let Some((fewest, best)) = fitting.next() else {
+            return mismatch.map_or_else(|| Ok(without_type(new, untyped)), Err);
+        };
+        let disagrees = |(missing, other): (usize, Any)| {
+            missing == fewest && (is_lossy(&best) || is_lossy(&other)) && shape(&other) != shape(&best)
+        };
+        if fitting.any(disagrees) || (self.is_lossy && self.shapes.len() > MAX_SHAPES) {
+            let detail = format!(
+                "nothing was written because {place}, {}, fits several of the stored types, such as bytes and \
+                 a list of numbers: edit one element at a time without moving it",
+                brief(new)
+            );
+            return Err(Problem::new(Code::Refused, detail));
+        }
+        *untyped += fewest;
+        Ok(best)
+    }
+}
+
+/// Describes the types in a value. Values with the same shape convert an edit in the same way.
+fn shape(value: &Any) -> String {
+    let join = |parts: BTreeSet<String>| Vec::from_iter(parts).join(",");
+    match value {
+        // A short list may be a tuple, so its order matters.
+        Any::List(elements) if elements.len() <= MAX_TUPLE => {
+            format!("({})", Vec::from_iter(elements.iter().map(shape)).join(","))
+        }
+        Any::List(elements) => format!("[{}]", join(elements.iter().map(shape).collect())),
+        Any::Map(entries) => {
+            let name = |key: &Any| if matches!(key, Any::Text(_)) { key.to_string() } else { shape(key) };
+            let fields = entries.iter().map(|(key, value)| format!("{}:{}", name(key), shape(value)));
+            format!("{{{}}}", join(fields.collect()))
+        }
+        // All of these are `null` in JSON.
+        Any::Null | Any::Some(_) => format!("{value:?}"),
+        Any::F32(number) if !number.is_finite() => format!("{value:?}"),
+        Any::F64(number) if !number.is_finite() => format!("{value:?}"),
+        _ => type_name(value).into(),
+    }
 }
 
 /// Returns the name that a map key has in a JSON object.
@@ -135,7 +251,7 @@ mod tests {
     }
 
     fn edit(old: &Any, text: &str) -> Result<Any> {
-        conform(&json(text), old, "the value")
+        conform(&json(text), old, "the value", &mut 0)
     }
 
     fn numbered(entries: &[(u128, f32)]) -> Any {
@@ -178,6 +294,43 @@ mod tests {
     }
 
     #[test]
+    fn bytes_remain_bytes_when_elements_are_removed_moved_or_renamed() {
+        let bytes = |byte: u8| Any::Bytes(vec![byte].into());
+        let field = |name: &str, value: Any| (Any::Text(name.into()), value);
+        let file = |id, data| Any::Map(vec![field("id", Any::Unsigned(id)), field("data", data)]);
+        let files = vec![file(1, Any::Null), file(2, bytes(2))];
+        let cases = [
+            (files.clone(), r#"[{"id":3,"data":[2]}]"#, vec![file(3, bytes(2))]),
+            (
+                files.clone(),
+                r#"[{"id":4,"data":[2]},{"id":3,"data":null}]"#,
+                vec![file(4, bytes(2)), file(3, Any::Null)],
+            ),
+            (
+                files,
+                r#"[{"id":1,"data":[1]},{"id":2,"data":[2]}]"#,
+                vec![file(1, bytes(1)), file(2, bytes(2))],
+            ),
+            (vec![Any::Null, bytes(1)], "[[2]]", vec![bytes(2)]),
+            (vec![json("\"a\""), bytes(1)], "[[2],\"a\"]", vec![bytes(2), json("\"a\"")]),
+            (vec![json("[]"), Any::List(vec![bytes(1)])], "[[[2]]]", vec![Any::List(vec![bytes(2)])]),
+            (vec![json("[1]"), bytes(1)], "[[2],[3]]", vec![json("[2]"), bytes(3)]),
+            (
+                vec![Any::Map(vec![field("a", bytes(1)), field("n", json("1"))])],
+                r#"[{"b":[1],"n":1,"new":"x"}]"#,
+                vec![Any::Map(vec![
+                    field("b", bytes(1)),
+                    field("n", json("1")),
+                    field("new", json("\"x\"")),
+                ])],
+            ),
+        ];
+        for (old, text, expected) in cases {
+            assert_eq!(edit(&Any::List(old), text).unwrap(), Any::List(expected), "{text}");
+        }
+    }
+
+    #[test]
     fn an_edit_that_changes_a_type_is_rejected() {
         let cases = [
             (json("1"), "1.5", "the value must be an integer, not 1.5"),
@@ -186,6 +339,8 @@ mod tests {
             (Any::Bytes(vec![1].into()), "[256]", "must be a list of bytes"),
             (Any::F32(1.0), "1e300", "must be a 32-bit float"),
             (numbered(&[(7, 0.5)]), r#"{"x":1}"#, "a key must be an integer"),
+            (Any::List(vec![json("[1]"), Any::Bytes(vec![1].into())]), "[[1]]", "fits several"),
+            (Any::List(vec![json("[1]"), Any::Bytes(vec![2].into())]), "[[3]]", "fits several"),
         ];
         for (old, text, message) in cases {
             let detail = edit(&old, text).unwrap_err().detail;
