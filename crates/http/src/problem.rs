@@ -105,9 +105,10 @@ pub(crate) enum Outcome {
     Done,
 }
 
-/// Why a request was rejected with the code `refused`. `queue-full` means that a queue is at its capacity.
+/// Narrows down the code `refused` or `unavailable`. `queue-full` means that a queue is at its capacity.
 /// `other-parameters` means that the session already requested the same grant with other parameters.
 /// `key-used` means that the `Idempotency-Key` belongs to an item or task that the session no longer holds.
+/// `credentials-unconfirmed` means that the servers reject your credentials, but have no leader to confirm it.
 /// Future versions may add reasons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
@@ -115,6 +116,7 @@ pub(crate) enum Reason {
     QueueFull,
     OtherParameters,
     KeyUsed,
+    CredentialsUnconfirmed,
 }
 
 impl Reason {
@@ -133,7 +135,7 @@ pub(crate) struct ProblemBody<'a> {
     title: &'static str,
     status: u16,
     code: Code,
-    /// Present only for some errors with the code `refused`.
+    /// Present only for some errors with the code `refused` or `unavailable`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     reason: Option<Reason>,

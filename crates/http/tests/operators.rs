@@ -1,6 +1,6 @@
 //! Tests the routes that operators use to monitor and manage a cluster.
 
-use atomix::{AccessToken, Atomix, Cluster, Loss, Right, new_token};
+use atomix::{AccessToken, Atomix, ClientState, Cluster, Loss, Right, new_token};
 use atomix_http::{Controls, Gateway};
 use atomix_transport::MemoryNetwork;
 use serde_json::{Value, json};
@@ -167,6 +167,8 @@ async fn polling_opens_no_connections_and_causes_no_denials() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     assert_eq!(http.get("/v1/dev/servers").await.problem(), (404, "no-route"));
     let [_, reader] = add_rules(&atomix).await.map(|token| http.with_token(&token));
+    // The anonymous client that added the rules causes denials until it gives up.
+    atomix.states().wait_for(|state| *state == ClientState::Ended).await.unwrap();
     assert_eq!(reader.get("/v1/cluster/probe").await.ok()["manages"], false);
     let gauge = |status: &Value, name: &str| status["members"][0]["status"]["gauges"][name].as_u64().unwrap();
     let first = status_when(&reader, |status| answering(status) == 1).await;

@@ -104,7 +104,7 @@ async fn dead_tasks_are_listed_in_pages_and_can_be_revived_or_discarded() {
     assert_eq!(http.post("/v1/tasks/discard/t", "").await.problem(), (400, "malformed"));
     let keyed = http.with("idempotency-key", "k").post("/v1/tasks/revive/t?all=true", "").await;
     assert_eq!(keyed.problem(), (400, "malformed"));
-    http.post("/v1/tasks/revive/t?all=true", "").await.ok();
+    assert_eq!(http.post("/v1/tasks/revive/t?all=true", "").await.header("atomix-count"), "2");
     tasks.take().await.unwrap().fail(Failure::permanent("again")).await.unwrap();
     http.post("/v1/tasks/discard/t?all=true", "").await.ok();
     let counts = tasks.counts().await.unwrap();
@@ -165,4 +165,16 @@ async fn a_delayed_task_can_run_now_and_a_pause_can_have_a_duration() {
     let _running = atomix.get::<DistributedTaskQueue<u32>>("/t").await.unwrap().take().await.unwrap();
     assert_eq!(http.post("/v1/tasks/run-now/t?key=k", "").await.problem(), (404, "not-found"));
     assert_eq!(http.post("/v1/tasks/abort/t?key=other", "").await.problem(), (404, "not-found"));
+}
+
+#[tokio::test]
+async fn acting_on_the_tasks_of_a_missing_queue_does_not_open_it() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    for action in ["cancel", "abort", "run-now", "revive", "discard"] {
+        assert_eq!(http.post(&format!("/v1/tasks/{action}/t?id=1"), "").await.problem(), (404, "not-found"));
+    }
+    for uri in ["/v1/tasks/revive/t?all=true", "/v1/tasks/discard/t?all=true", "/v1/tasks/resume/t"] {
+        assert_eq!(http.post(uri, "").await.status, 204);
+    }
+    assert_eq!(atomix.exists("/t").await.unwrap(), None);
 }

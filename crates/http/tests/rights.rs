@@ -1,11 +1,15 @@
 //! Tests that callers get the permissions that the ACL gives them, and never the gateway's own permissions.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use atomix::{AccessToken, Atomix, Right, new_token};
+use atomix::guests::Reception;
+use atomix::{AccessToken, Atomix, Cluster, MemberKind, Replica, Right, new_token};
 use atomix_http::Gateway;
+use atomix_transport::MemoryNetwork;
 use serde_json::json;
 
+use crate::operators::add_rules;
 use crate::support::{Http, World, sample, serve};
 
 /// A cluster with rules, and a gateway over a client that may do everything.
@@ -173,4 +177,61 @@ async fn a_caller_whose_rule_returns_streams_again_after_a_gap() {
     events.expect("gap").await;
     caller.post("/v1/topics/messages/t", 1).await.ok();
     assert_eq!(events.expect("message").await, 1);
+}
+
+/// Stops a cluster of three servers, and starts only the first one again.
+pub(crate) async fn restart_without_a_leader(cluster: &mut Cluster) {
+    let applied = (0..3).map(|server| cluster.replica(server).unwrap().status().applied_index).max();
+    let mut first = cluster.replica(0).unwrap().statuses();
+    first.wait_for(|status| Some(status.applied_index) >= applied).await.unwrap();
+    cluster.stop(0).await.unwrap();
+    for server in [1, 2] {
+        cluster.kill(server).await.unwrap();
+    }
+    cluster.restart(0).await.unwrap();
+}
+
+/// Checks that no route gives a caller anything but the problem that asks it to retry or to sign in.
+async fn check_unconfirmed(world: &World, caller: &Http) {
+    for path in paths_of(&world.gateway.router()).iter().filter(|path| path.starts_with("/v1/")) {
+        let reply = caller.get(&path.replace(['{', '}', '*'], "")).await;
+        assert_eq!((reply.status, &reply.json["reason"]), (503, &json!("credentials-unconfirmed")), "{path}");
+    }
+}
+
+// Threat: A caller of the HTTP API uses the rights of the server.
+#[tokio::test]
+async fn a_restarted_server_applies_the_rules_before_there_is_a_leader() {
+    let mut world = World::new(3).await;
+    let [manager, _] = add_rules(&world.atomix).await;
+    restart_without_a_leader(&mut world.cluster).await;
+    check_unconfirmed(&world, &world.http).await;
+    check_unconfirmed(&world, &world.http.with_token(&new_token().unwrap())).await;
+    assert!(world.http.with_token(&manager).get("/v1/cluster/status").await.ok()["leader"].is_null());
+    let address = world.cluster.addresses().remove(0);
+    assert!(atomix::cluster_status_over(world.cluster.transport(), address).await.is_err());
+}
+
+#[tokio::test]
+async fn a_restarted_cluster_without_rules_shows_its_status_before_there_is_a_leader() {
+    let mut world = World::new(3).await;
+    restart_without_a_leader(&mut world.cluster).await;
+    assert!(world.http.get("/v1/cluster/status").await.ok()["leader"].is_null());
+}
+
+#[tokio::test]
+async fn a_reserve_member_lets_a_caller_in_only_if_the_voters_do() {
+    let network = Arc::new(MemoryNetwork::new());
+    let cluster = Cluster::dev(1).transport(network.clone()).await.unwrap();
+    let data = tempfile::tempdir().unwrap();
+    let reserve = Replica::builder("reserve:1").transport(network.clone()).data_dir(data.path());
+    let reserve = reserve.member_kind(MemberKind::Reserve).join(cluster.addresses()).await.unwrap();
+    reserve.statuses().wait_for(|status| status.members.len() == 2).await.unwrap();
+    let status = async || {
+        let reception = Reception::new(Atomix::builder().transport(network.clone()), ["reserve:1"]).unwrap();
+        serve(Gateway::builder(reception).build().router()).await.get("/v1/cluster/status").await.status
+    };
+    assert_eq!(status().await, 200);
+    add_rules(&cluster.client().await.unwrap()).await;
+    assert_eq!(status().await, 401);
 }

@@ -73,6 +73,22 @@ async fn the_doctor_and_the_list_of_dead_tasks_write_nothing() {
 }
 
 #[tokio::test]
+async fn the_list_of_many_queues_counts_those_with_dead_tasks_and_opens_each_only_once() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let filled = async |number| {
+        let tasks: DistributedTaskQueue<u8> = atomix.get(&format!("/q/{number:03}")).await.unwrap();
+        tasks.submit(&1).await.unwrap();
+        tasks
+    };
+    let queues = futures_util::future::join_all((0..260).map(filled)).await;
+    queues[259].take().await.unwrap().fail(Failure::permanent("no address")).await.unwrap();
+    let listed = http.get("/v1/cluster/queues").await.ok();
+    let dead = |place: usize| listed["queues"][place]["counts"]["dead"].as_u64();
+    assert_eq!((&listed["total"], [0, 258, 259].map(dead)), (&json!(260), [Some(0), None, Some(1)]));
+    check_log_growth(&atomix, 0, async { drop(http.get("/v1/cluster/queues").await.ok()) }).await;
+}
+
+#[tokio::test]
 async fn keep_types_preserves_what_json_cannot_express() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let map = atomix.map::<String, Any>("/m").await.unwrap();

@@ -51,6 +51,29 @@ export function duration(ms, isLowerBound = false) {
   return `${sign}${Math.floor(hours / 24)} d ${hours % 24} h`;
 }
 
+/** @type {[RegExp, number][]} */
+const UNITS = [
+  [/^(s|secs?|seconds?)$/, 1000],
+  [/^(m|mins?|minutes?)$/, 60_000],
+  [/^(h|hrs?|hours?)$/, 3_600_000],
+  [/^(d|days?)$/, 86_400_000],
+];
+
+/**
+ * Returns the milliseconds in a positive duration such as `90s` or `1 h 30 min`, or `undefined` if the text
+ * isn't one.
+ * @param {string} text
+ */
+export function parseDuration(text) {
+  let ms = 0;
+  const rest = text.toLowerCase().replace(/(\d*\.?\d+)\s*([a-z]+)/g, (_, number, unit) => {
+    ms += Number(number) * (UNITS.find(([names]) => names.test(unit))?.[1] ?? Number.NaN);
+    return "";
+  });
+  ms = Math.ceil(ms);
+  return rest.trim() === "" && ms > 0 && Number.isSafeInteger(ms) ? ms : undefined;
+}
+
 /** @param {Date} time */
 export function clock(time) {
   return time.toLocaleTimeString("en-GB");

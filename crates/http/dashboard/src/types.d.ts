@@ -120,7 +120,17 @@ interface Task {
   data: RawJson;
 }
 
-type TaskCounts = Record<"due" | "delayed" | "unreadable" | "in_hand" | "dead", number> & { paused: boolean };
+interface TaskCounts
+  extends Record<"due" | "delayed" | "unreadable" | "in_hand" | "dead" | "longest_wait_ms", number> {
+  paused: boolean;
+  resumes_in_ms: number | null;
+}
+
+interface QueueSummary {
+  path: string;
+  tasks: number;
+  counts: TaskCounts | null;
+}
 
 interface TaskSchedule {
   name: string;

@@ -2,8 +2,9 @@
 //!
 //! A *caller* is identified by its access token or certificate, and all anonymous requests count as one
 //! caller. The gateway *admits* a caller once a server accepts its credentials. The caller's requests then
-//! normally share one client. See `sources` and `Caller::holding_client` for the exceptions.
+//! normally share one client. See `Caller::client` and `Caller::holding_client` for the exceptions.
 
+mod admission;
 mod client;
 mod sources;
 
@@ -15,14 +16,13 @@ use atomix::doctor::Doctor;
 use atomix::guests::{Guest, OnDemand, Pool, PoolError};
 use atomix::overview::Introduction;
 use atomix::resource::idempotency::{Keyable, KeyedRequest};
-use atomix::{AtomixBuilder, Error, Transport, cluster_status_over};
+use atomix::{AtomixBuilder, Transport};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
+use self::admission::Verdict;
 pub(crate) use self::client::{Client, Plain};
 pub(crate) use self::sources::Source;
 use self::sources::Sources;
@@ -33,11 +33,12 @@ use crate::problem::{Code, Problem, Result};
 
 /// How long the gateway trusts a check of a caller's credentials if the caller has no connected client.
 const ADMISSION: Duration = Duration::from_secs(2);
-/// How long to wait for a server to accept or reject a caller's credentials.
-const ADMISSION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an audited operation waits to connect a client that reports the request's address. After this
 /// time, the operation uses the caller's shared client instead.
 const OWN_CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The labels with which the gateway's clients appear in the session list.
+const LABEL: &str = "HTTP";
+const DASHBOARD_LABEL: &str = "HTTP dashboard";
 /// How often idle callers and handles are cleaned up.
 const SWEEP: Duration = Duration::from_secs(1);
 
@@ -60,6 +61,7 @@ struct CallerState {
     admitted: Mutex<Instant>,
     client: OnDemand<Client>,
     holding_client: OnDemand<Client>,
+    dashboard_client: OnDemand<Client>,
     sources: Sources,
     survey: OnceLock<Survey>,
 }
@@ -71,6 +73,8 @@ pub(crate) struct Caller {
     pub(crate) shared: Arc<Shared>,
     pub(crate) address: Option<SocketAddr>,
     source: Option<Source>,
+    /// Whether the request says that it comes from the dashboard.
+    is_dashboard: bool,
     /// Set if the request is a write with an idempotency key.
     pub(crate) keyed: Option<KeyedRequest>,
     known: Arc<CallerState>,
@@ -85,6 +89,7 @@ impl Caller {
         guest: Guest,
         address: Option<SocketAddr>,
         source: Option<Source>,
+        is_dashboard: bool,
     ) -> Result<Self> {
         shared.callers.sweeper.call_once(|| drop(tokio::spawn(sweep(Arc::downgrade(&shared)))));
         let known = shared.callers.pool.get(&guest, CallerState::admit(&shared, &guest)).await;
@@ -92,20 +97,22 @@ impl Caller {
         // If no server responds, keep trusting the credentials that were accepted earlier. This is safe
         // because the servers still check each of the caller's operations.
         if known.needs_admission(source)
-            && let Err(denial @ Error::Denied(_)) = ask_servers(&shared, &known.transport).await
+            && let Verdict::Rejected(problem) =
+                admission::check(&guest, &known.transport, shared.reception.servers()).await
         {
             shared.callers.pool.remove(&guest);
-            return Err(denial.into());
+            return Err(problem);
         }
-        let caller = Caller { shared, address, source, keyed: None, known };
+        let caller = Caller { shared, address, source, is_dashboard, keyed: None, known };
         if let Some(source) = source
+            && !is_dashboard
             && caller.known.sources.count(source)
             && let Some(place) = caller.known.sources.reserve(source)
         {
             // Connect a dedicated client for this busy address in the background. Requests use the shared
             // client in the meantime, or if connecting fails.
             let caller = caller.clone();
-            tokio::spawn(async move { caller.connected(&place, Some(source)).await.is_ok() });
+            tokio::spawn(async move { caller.connected(&place, Some(source), LABEL).await.is_ok() });
         }
         Ok(caller)
     }
@@ -137,7 +144,8 @@ impl Caller {
     pub(crate) fn doctor(&self) -> Result<Doctor> {
         let doctor = self.shared.reception.doctor(&self.known.guest)?;
         let own = self.source.and_then(|source| self.known.sources.present(source));
-        Ok(match own.or_else(|| self.known.client.present()).filter(|client| client.is_connected()) {
+        let shared = if self.is_dashboard { &self.known.dashboard_client } else { &self.known.client };
+        Ok(match own.or_else(|| shared.present()).filter(|client| client.is_connected()) {
             Some(client) => doctor.sharing(client.atomix.clone()),
             None => doctor,
         })
@@ -145,10 +153,15 @@ impl Caller {
 
     /// Returns the client to use for this request, opening a new session if necessary. This is the caller's
     /// shared client unless the request's source address has a dedicated one.
+    ///
+    /// The dashboard has a separate client, so that operators can tell its session from those of applications.
     pub(crate) async fn client(&self) -> Result<Arc<Client>> {
+        if self.is_dashboard {
+            return self.connected(&self.known.dashboard_client, None, DASHBOARD_LABEL).await;
+        }
         match self.source.and_then(|source| self.known.sources.present(source)) {
             Some(own) => Ok(own),
-            None => self.connected(&self.known.client, None).await,
+            None => self.connected(&self.known.client, None, LABEL).await,
         }
     }
 
@@ -157,7 +170,7 @@ impl Caller {
     pub(crate) async fn audited_client(&self) -> Result<Arc<Client>> {
         let Some(source) = self.source else { return self.client().await };
         let place = self.known.sources.reserve(source).unwrap_or_else(sources::new_client);
-        match timeout(OWN_CLIENT_TIMEOUT, self.connected(&place, Some(source))).await {
+        match timeout(OWN_CLIENT_TIMEOUT, self.connected(&place, Some(source), LABEL)).await {
             Ok(Ok(own)) => Ok(own),
             // Fall back to the shared client, because an operator must be able to act even if the cluster
             // accepts no more connections or sessions.
@@ -168,17 +181,22 @@ impl Caller {
     /// Returns the client for requests in delegated sessions. It is separate from the shared client so that
     /// the caller's other requests can't delay a renewal.
     pub(crate) async fn holding_client(&self) -> Result<Arc<Client>> {
-        self.connected(&self.known.holding_client, None).await
+        self.connected(&self.known.holding_client, None, LABEL).await
     }
 
-    async fn connected(&self, place: &OnDemand<Client>, source: Option<Source>) -> Result<Arc<Client>> {
+    async fn connected(
+        &self,
+        place: &OnDemand<Client>,
+        source: Option<Source>,
+        label: &str,
+    ) -> Result<Arc<Client>> {
         if let Some(client) = place.present() {
             return Ok(client);
         }
         let connect = async {
             let mut reported = Introduction::default();
             reported.host = source.map(Source::describe).unwrap_or_default();
-            let builder = self.builder()?.on_behalf_of(&reported).label("HTTP");
+            let builder = self.builder()?.on_behalf_of(&reported).label(label);
             let atomix = builder.connect(self.shared.reception.servers()).await;
             Ok(Client::new(atomix.map_err(|error| Problem::from(error).of_read())?))
         };
@@ -263,13 +281,17 @@ impl CallerState {
     async fn admit(shared: &Shared, guest: &Guest) -> Result<Self, Refusal> {
         let transport = shared.reception.transport(guest);
         let transport = transport.map_err(|error| Problem::new(Code::Unauthenticated, error))?;
-        ask_servers(shared, &transport).await.map_err(Problem::from)?;
+        match admission::check(guest, &transport, shared.reception.servers()).await {
+            Verdict::Accepted => {}
+            Verdict::Rejected(problem) | Verdict::Unanswered(problem) => return Err(problem.into()),
+        }
         Ok(CallerState {
             guest: guest.clone(),
             transport,
             admitted: Mutex::new(Instant::now()),
             client: OnDemand::new(Client::has_ended),
             holding_client: OnDemand::new(Client::has_ended),
+            dashboard_client: OnDemand::new(Client::has_ended),
             sources: Sources::default(),
             survey: OnceLock::new(),
         })
@@ -280,7 +302,9 @@ impl CallerState {
     fn needs_admission(&self, source: Option<Source>) -> bool {
         // The cluster disconnects a client that loses its last permission. If one of the caller's clients is
         // still connected, the caller must therefore still have access.
-        let shared = [&self.client, &self.holding_client].into_iter().filter_map(OnDemand::present);
+        let shared = [&self.client, &self.holding_client, &self.dashboard_client]
+            .into_iter()
+            .filter_map(OnDemand::present);
         let is_connected = shared
             .chain(source.and_then(|source| self.sources.present(source)))
             .any(|client| client.is_connected());
@@ -293,25 +317,6 @@ impl CallerState {
     }
 }
 
-/// Checks a caller's credentials by asking every server for its status, which a client with any permission
-/// may do. The first server that accepts or denies the request determines the result.
-async fn ask_servers(shared: &Shared, transport: &Arc<dyn Transport>) -> Result<(), Error> {
-    let servers = shared.reception.servers();
-    let ask = |server| cluster_status_over(transport.clone(), server);
-    let mut answers: FuturesUnordered<_> = servers.iter().cloned().map(ask).collect();
-    let tried = servers.iter().map(ToString::to_string).collect();
-    let mut failure = Error::Unreachable { tried, reason: "no server responded".into() };
-    let give_up = Instant::now() + ADMISSION_TIMEOUT;
-    while let Ok(Some(answer)) = tokio::time::timeout_at(give_up, answers.next()).await {
-        match answer {
-            Ok(_) => return Ok(()),
-            Err(denial @ Error::Denied(_)) => return Err(denial),
-            Err(error) => failure = error,
-        }
-    }
-    Err(failure)
-}
-
 /// Periodically closes idle handles and sessions, until the gateway is dropped.
 async fn sweep(gateway: Weak<Shared>) {
     loop {
@@ -319,7 +324,7 @@ async fn sweep(gateway: Weak<Shared>) {
         let Some(shared) = gateway.upgrade() else { return };
         for known in shared.callers.pool.sweep() {
             let own = known.sources.sweep();
-            let places = own.iter().map(|place| &**place).chain([&known.client]);
+            let places = own.iter().map(|place| &**place).chain([&known.client, &known.dashboard_client]);
             places.filter_map(OnDemand::present).for_each(|client| client.close_idle());
         }
     }

@@ -36,6 +36,7 @@ const FILES: &[(&str, &str)] = files![
     "pages/entries.js",
     "pages/groups.js",
     "pages/holders.js",
+    "pages/key_filter.js",
     "pages/members.js",
     "pages/overview.js",
     "pages/queue_actions.js",

@@ -4,6 +4,7 @@
 mod controls;
 mod doctor;
 mod participants;
+mod queues;
 mod resources;
 mod sessions;
 mod shards;
@@ -24,7 +25,7 @@ pub(crate) const EXAMINATIONS: usize = 2;
 
 #[cfg_attr(not(unix), expect(unused_variables, reason = "server controls are only available on Unix"))]
 pub(crate) fn routes(shared: &Shared) -> Routes {
-    let routes = status::routes().merge(doctor::routes()).merge(resources::routes());
+    let routes = status::routes().merge(doctor::routes()).merge(resources::routes()).merge(queues::routes());
     let routes = routes.merge(sessions::routes()).merge(shards::routes()).merge(participants::routes());
     #[cfg(unix)]
     if let Some(controls) = &shared.controls {

@@ -78,9 +78,9 @@ struct TaskPage {
 }
 
 /// The number of tasks in each state. Every task is counted only once.
-#[derive(Serialize, ToSchema)]
+#[derive(Default, Serialize, ToSchema)]
 #[schema(as = TaskCounts)]
-struct Counts {
+pub(crate) struct Counts {
     /// Tasks that are due, and are only waiting for a worker or for earlier tasks in their group.
     due: u64,
     /// Tasks that are waiting for their delay or backoff to pass.
@@ -192,15 +192,15 @@ async fn get_task(caller: Caller, At(path): At, Params(chosen): Params<Chosen>) 
     (status = 200, description = "The counts", body = Counts),
 ))]
 async fn count_tasks(caller: Caller, At(path): At, _: NoParams) -> Result<Json<Counts>> {
-    let count = |tasks: TaskQueue| async move {
-        let (counts, is_paused, longest_wait) = (tasks.counts(), tasks.is_paused(), tasks.longest_wait());
-        let (counts, is_paused) = (counts.await?, is_paused.await?);
-        let resumes_in = if is_paused { tasks.resumes_in().await? } else { None };
-        Ok((counts, is_paused, resumes_in.map(milliseconds), milliseconds(longest_wait.await?)))
-    };
-    let (TaskCounts { due, delayed, unreadable, in_hand, dead, .. }, paused, resumes_in_ms, longest_wait_ms) =
-        caller.find(&path, count).await?.unwrap_or_default();
-    Ok(Json(Counts { due, delayed, unreadable, in_hand, dead, paused, resumes_in_ms, longest_wait_ms }))
+    Ok(Json(caller.find(&path, counts_of).await?.unwrap_or_default()))
+}
+
+pub(crate) async fn counts_of(tasks: TaskQueue) -> Result<Counts> {
+    let (counts, paused, longest_wait) = (tasks.counts(), tasks.is_paused(), tasks.longest_wait());
+    let (TaskCounts { due, delayed, unreadable, in_hand, dead, .. }, paused) = (counts.await?, paused.await?);
+    let resumes_in_ms = if paused { tasks.resumes_in().await?.map(milliseconds) } else { None };
+    let longest_wait_ms = milliseconds(longest_wait.await?);
+    Ok(Counts { due, delayed, unreadable, in_hand, dead, paused, resumes_in_ms, longest_wait_ms })
 }
 
 /// Lists the queue's schedules, which are run by Rust applications or the command line.

@@ -14,6 +14,7 @@ mod tasks;
 use atomix::resource::encoding::Any;
 use atomix::{DistributedQueue, DistributedTaskQueue};
 
+pub(crate) use self::listing::{Counts, counts_of};
 use crate::gateway::Routes;
 
 pub(crate) type Queue = DistributedQueue<Any>;

@@ -144,7 +144,7 @@ struct PauseLength {
     for_ms: Option<u64>,
 }
 
-/// Pauses the queue.
+/// Pauses the queue. Creates it if it doesn't exist.
 ///
 /// Workers receive no new tasks, but running attempts continue and clients can still submit tasks.
 #[utoipa::path(post, path = "/v1/tasks/pause/{*path}", tag = "tasks", params(At, PauseLength),
@@ -169,5 +169,5 @@ async fn pause_tasks(
     responses((status = 204, description = "The queue is not paused")))]
 async fn resume_tasks(caller: Caller, At(path): At, _: NoParams) -> Result<StatusCode> {
     let resume = |tasks: TaskQueue| async move { Ok(tasks.resume().await?) };
-    caller.create(&path, resume).await.map(|_| StatusCode::NO_CONTENT)
+    caller.find(&path, resume).await.map(|_| StatusCode::NO_CONTENT)
 }

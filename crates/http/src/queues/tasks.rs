@@ -7,6 +7,7 @@ use atomix::Index;
 use atomix::queue::TaskOptions;
 use atomix::queue::op::{NAME_BYTES, Selector};
 use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
@@ -170,12 +171,17 @@ pub(super) fn rounding_hint(task: &Selector) -> &'static str {
     }
 }
 
-fn found(is_found: bool, task: &Selector, otherwise: String) -> Result<StatusCode> {
-    if is_found {
+fn found(is_found: Option<bool>, task: &Selector, otherwise: String) -> Result<StatusCode> {
+    if is_found == Some(true) {
         Ok(StatusCode::NO_CONTENT)
     } else {
         Err(Problem::new(Code::NotFound, otherwise + rounding_hint(task)))
     }
+}
+
+/// Returns the response to an operation on all dead tasks. `tasks` is `None` if the queue doesn't exist.
+fn affected(tasks: Option<u64>) -> Response {
+    (StatusCode::NO_CONTENT, [("atomix-count", tasks.unwrap_or(0))]).into_response()
 }
 
 /// Submits a task. Creates the queue with the default settings if it doesn't exist.
@@ -224,7 +230,7 @@ async fn cancel_task(caller: Caller, At(path): At, Params(chosen): Params<Chosen
             Selector::Key(key) => tasks.cancel_by_key(key).await?,
         })
     };
-    let is_cancelled = caller.create(&path, cancel).await?;
+    let is_cancelled = caller.find(&path, cancel).await?;
     found(
         is_cancelled,
         selector,
@@ -250,7 +256,7 @@ async fn abort_task(caller: Caller, At(path): At, Params(chosen): Params<Chosen>
         })
     };
     let absent = format!("no such task is waiting or running in {path}: it may be dead or already completed");
-    found(caller.create(&path, abort).await?, selector, absent)
+    found(caller.find(&path, abort).await?, selector, absent)
 }
 
 /// Ends the delay or backoff of a waiting task. The task keeps its ID and its place in its group.
@@ -267,42 +273,46 @@ async fn run_task_now(caller: Caller, At(path): At, Params(chosen): Params<Chose
         })
     };
     let absent = format!("no such task is waiting in {path}: it may be running, dead or already completed");
-    found(caller.create(&path, run_now).await?, selector, absent)
+    found(caller.find(&path, run_now).await?, selector, absent)
 }
 
 /// Returns a dead task to the queue and resets its attempts.
 ///
 /// With `all`, a task remains dead if another task is using its key.
 #[utoipa::path(post, path = "/v1/tasks/revive/{*path}", tag = "tasks", params(At, Dead), responses(
-    (status = 204, description = "The task is waiting again"),
+    (status = 204, description = "The task is waiting again",
+        headers(("Atomix-Count" = u64, description = "With `all`, the number of tasks that were revived"))),
     (status = 404, description = "The dead task doesn't exist, or another task with the same key is \
         waiting or running"),
 ))]
-async fn revive_task(caller: Caller, At(path): At, Params(dead): Params<Dead>) -> Result<StatusCode> {
+async fn revive_task(caller: Caller, At(path): At, Params(dead): Params<Dead>) -> Result<Response> {
     let Some(id) = dead.id(caller.keyed.is_some())? else {
         let revive = |tasks: TaskQueue| async move { Ok(tasks.revive_all().await?) };
-        return caller.create(&path, revive).await.map(|_| StatusCode::NO_CONTENT);
+        return caller.find(&path, revive).await.map(affected);
     };
     let revive = |tasks: TaskQueue| async move { Ok(tasks.revive(Index(id)).await?) };
-    let is_revived = caller.create(&path, revive).await?;
+    let is_revived = caller.find(&path, revive).await?;
     found(
         is_revived,
         &Selector::Id(Index(id)),
         format!("{path} has no dead task {id}, or a task with the same key is waiting or running"),
     )
+    .map(IntoResponse::into_response)
 }
 
 /// Removes one dead task, or all of them.
 #[utoipa::path(post, path = "/v1/tasks/discard/{*path}", tag = "tasks", params(At, Dead), responses(
-    (status = 204, description = "The task was removed"),
+    (status = 204, description = "The task was removed",
+        headers(("Atomix-Count" = u64, description = "With `all`, the number of tasks that were removed"))),
     (status = 404, description = "There is no such dead task"),
 ))]
-async fn discard_task(caller: Caller, At(path): At, Params(dead): Params<Dead>) -> Result<StatusCode> {
+async fn discard_task(caller: Caller, At(path): At, Params(dead): Params<Dead>) -> Result<Response> {
     let Some(id) = dead.id(caller.keyed.is_some())? else {
         let discard = |tasks: TaskQueue| async move { Ok(tasks.discard_all().await?) };
-        return caller.create(&path, discard).await.map(|_| StatusCode::NO_CONTENT);
+        return caller.find(&path, discard).await.map(affected);
     };
     let discard = |tasks: TaskQueue| async move { Ok(tasks.discard(Index(id)).await?) };
-    let is_discarded = caller.create(&path, discard).await?;
+    let is_discarded = caller.find(&path, discard).await?;
     found(is_discarded, &Selector::Id(Index(id)), format!("{path} has no dead task {id}"))
+        .map(IntoResponse::into_response)
 }

@@ -101,7 +101,8 @@ async fn with_caller(shared: Arc<Shared>, mut request: Request) -> Result<Reques
         .address
         .filter(|_| !is_stream(&request))
         .map(|address| crate::callers::Source::of(address, request.headers()));
-    let caller = Caller::admit(shared, guest, peer.address, source).await?;
+    let is_dashboard = request.headers().get("x-requested-with").is_some_and(|app| app == "atomix-dashboard");
+    let caller = Caller::admit(shared, guest, peer.address, source, is_dashboard).await?;
     request.extensions_mut().insert(caller);
     Ok(request)
 }

@@ -86,7 +86,7 @@ async fn a_token_opens_its_own_folder_below_a_prefix() {
     browser.shows("to run the doctor").await;
 
     browser.click(".bar button:last-child").await;
-    browser.until(&format!("{asks} && sessionStorage.length <= 1")).await;
+    browser.until(&format!("{asks} && !sessionStorage.length")).await;
     browser.close(&[401, 403]).await;
 }
 
@@ -109,5 +109,31 @@ async fn a_group_shows_the_data_of_its_members_and_the_dead_ones() {
     }
     let browser = Browser::open(&http, "/#/resources?path=/web").await;
     browser.until("shows('10.0.0.1:80') && shows('web-2') && shows('dead')").await;
+    browser.close(&[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs chromium and chromedriver"]
+async fn a_revocation_names_every_shard_that_it_takes_and_only_the_dashboard_is_called_that() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let shards = atomix.shards::<u8>("/orders", 3).await.unwrap();
+    // The handlers don't stop, so the page keeps showing which shards were revoked.
+    let member = shards.member("web-1", &1).never_drop_handlers();
+    tokio::spawn(member.run_spawned(async |_| std::future::pending().await));
+    http.get("/v1/cluster/probe").await.ok();
+    let browser = Browser::open(&http, "/#/sessions").await;
+    let row = |text: &str| format!("all('tbody tr').filter((row) => row.textContent.includes('{text}'))");
+    let own = row("this dashboard");
+    browser.until(&format!("{own}.length === 1 && {own}[0].textContent.includes('HTTP dashboard')")).await;
+    browser.until(&format!("{}.length === 1", row("HTTPconnected"))).await;
+
+    browser.go("#/holders").await;
+    browser.until(&format!("all('{REVOKE}').length === 3")).await;
+    let token = "(button) => Number(button.closest('tr').querySelector('[data-label^=Fencing]').textContent)";
+    let by_token = format!("const token = {token}; all('{REVOKE}').sort((a, b) => token(a) - token(b))");
+    browser.run(&format!("{by_token}[1].click()")).await;
+    browser.until("shows('Revoke this shard and 1 other?') && shows('Also revokedshard')").await;
+    browser.confirm("Revoked the shard and 1 other").await;
+    browser.until(&format!("{}.length === 2", row("revoked"))).await;
     browser.close(&[]).await;
 }

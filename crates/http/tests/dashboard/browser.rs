@@ -83,6 +83,10 @@ impl Browser {
         self.post("url", json!({"url": url})).await;
     }
 
+    pub(super) async fn reload(&self) {
+        self.post("refresh", json!({})).await;
+    }
+
     async fn post(&self, command: &str, body: Value) -> Value {
         self.driver.post(&format!("{}/{command}", self.session), body).await.ok()["value"].take()
     }
@@ -137,6 +141,13 @@ impl Browser {
         self.until(&field).await;
         self.run(&format!("{field}.select()")).await;
         self.post("goog/cdp/execute", json!({"cmd": "Input.insertText", "params": {"text": text}})).await;
+    }
+
+    /// Replaces the text of a field by pressing keys.
+    pub(super) async fn type_into(&self, css: &str, keys: &str) {
+        self.click(css).await;
+        self.run("document.activeElement.select()").await;
+        self.press(keys).await;
     }
 
     /// Clicks the button with this text, once no dialog covers it.

@@ -51,6 +51,11 @@ async fn saving_an_entry_keeps_its_type_unless_the_user_allows_a_change() {
     let cases = [
         (Any::Bytes(vec![0xfc].into()), Some("[1, 2]"), Any::Bytes(vec![1, 2].into())),
         (Any::F64(f64::INFINITY), None, Any::F64(f64::INFINITY)),
+        (
+            Any::List(vec![Any::Null, Any::Bytes(vec![1].into())]),
+            Some("[[1, 2]]"),
+            Any::List(vec![Any::Bytes(vec![1, 2].into())]),
+        ),
         (Any::F32(0.5), Some("2"), Any::F32(2.0)),
         (text("8080"), Some("9090"), text("9090")),
         (text("a\r\nb"), Some("a\n\t\"c\"\n"), text("a\r\n\t\"c\"\r\n")),

@@ -5,9 +5,12 @@ mod browser;
 mod content;
 mod editing;
 mod failover;
+mod finding;
 mod host_names;
 mod layout;
+mod outages;
 mod scale;
+mod signing_in;
 mod tasks;
 mod viewing;
 

@@ -18,11 +18,12 @@ const TIMEOUT_MS = 25_000;
 
 /** An error from the API. Status 0 means that no response arrived. */
 export class Problem extends Error {
-  /** @param {{ status: number, detail: string, code?: string, effect?: string }} body */
-  constructor({ status, detail, code = "", effect = "unknown" }) {
+  /** @param {{ status: number, detail: string, code?: string, reason?: string, effect?: string }} body */
+  constructor({ status, detail, code = "", reason = "", effect = "unknown" }) {
     super(detail);
     this.status = status;
     this.code = code;
+    this.reason = reason;
     this.effect = effect;
   }
 
@@ -52,6 +53,8 @@ export const access = {
   isAsking: false,
   /** Why the last token was rejected. */
   refusal: "",
+  /** Whether the servers rejected the user while they had no leader, so that they may yet accept them. */
+  isUnconfirmed: false,
 };
 
 /**
@@ -63,6 +66,12 @@ export function changeToken(token) {
   if (token === null) sessionStorage.removeItem(TOKEN_KEY);
   else sessionStorage.setItem(TOKEN_KEY, token);
   location.reload();
+}
+
+/** Removes the token, and the filters and paths in the URL, which were the previous user's too. */
+export function signOut() {
+  history.replaceState(null, "", "#/");
+  changeToken(null);
 }
 
 /**
@@ -87,7 +96,8 @@ export async function send(route, { method = "GET", query = {}, signal, lastEven
     if (value !== null && value !== undefined) url.searchParams.set(name, String(value));
   }
   // Over plain HTTP, browsers don't identify the origin of a GET request. Only a same-origin page can add a
-  // custom header, so this one tells the gateway that the request isn't cross-site.
+  // custom header, so this one tells the gateway that the request isn't cross-site. Its value makes the
+  // gateway use a separate session for the dashboard.
   const headers = new Headers({ "x-requested-with": "atomix-dashboard" });
   if (access.token) headers.set("authorization", `Bearer ${access.token}`);
   if (lastEventId) headers.set("last-event-id", lastEventId);
@@ -105,7 +115,10 @@ export async function send(route, { method = "GET", query = {}, signal, lastEven
     // Omit the referrer, because the gateway would compare it with `Host`, which a proxy may have rewritten.
     referrer: "",
   });
-  if (response.ok) return response;
+  if (response.ok) {
+    if (access.isUnconfirmed) Object.assign(access, { isAsking: false, isUnconfirmed: false });
+    return response;
+  }
   const isProblem = response.headers.get("content-type") === "application/problem+json";
   const { status } = response;
   const problem = new Problem(
@@ -114,9 +127,11 @@ export async function send(route, { method = "GET", query = {}, signal, lastEven
       : { status, detail: `a proxy in front of Atomix returned HTTP status ${status}` },
   );
   // Any permission is enough to read the status, so a user who can't read it needs to sign in.
-  if (status === 401 || (problem.code === "forbidden" && route === "cluster/status")) {
+  const isDenied = status === 401 || (problem.code === "forbidden" && route === "cluster/status");
+  if (isDenied || problem.reason === "credentials-unconfirmed") {
     access.isAsking = true;
-    access.refusal = access.token ? problem.message : "";
+    access.isUnconfirmed = !isDenied;
+    if (access.token) access.refusal = isDenied ? problem.message : "";
     redraw();
   }
   throw problem;

@@ -1,19 +1,21 @@
 // The catalog: a tree of all resources under a folder, with the total count and size of each subtree.
 
+import { folder } from "../route.js";
 import { call } from "./api.js";
 import { usePoll } from "./poll.js";
 
 /** The number of resources per request, small enough that adding them to the tree doesn't freeze the page. */
 const PAGE = 5000;
-const FOLDER_KEY = "atomix folder";
 
-/** The folder that the pages show. A user without `read` permission at `/` must choose one they can read. */
-export const scope = { under: sessionStorage.getItem(FOLDER_KEY) ?? "/" };
-
-/** @param {string} folder */
-export function setScope(folder) {
-  scope.under = `/${folder.trim().replace(/^\/+|\/+$/g, "")}`;
-  sessionStorage.setItem(FOLDER_KEY, scope.under);
+/**
+ * Returns the resource at `path`, or `null` if there is none.
+ * @param {string} path
+ * @param {AbortSignal} [signal]
+ * @returns {Promise<Resource | null>}
+ */
+export async function findResource(path, signal) {
+  const [first] = (await call("cluster/resources", { query: { under: path, limit: 1 }, signal })).resources;
+  return first?.path === path ? first : null;
 }
 
 /** One path in the tree. A path can have both a resource and children. */
@@ -50,8 +52,6 @@ export class Catalog {
   nodes = new Map([["", this.root]]);
   /** The nodes that have a resource. @type {TreeNode[]} */
   resources = [];
-  /** @type {Resource[]} */
-  queues = [];
   isComplete = false;
 
   /** @param {Resource} resource */
@@ -59,7 +59,6 @@ export class Catalog {
     const own = this.#node(resource.path);
     own.resource = resource;
     this.resources.push(own);
-    if (resource.kind === "queue") this.queues.push(resource);
     for (let node = /** @type {TreeNode | undefined} */ (own); node; node = node.parent) {
       node.count += 1;
       node.bytes += resource.bytes;
@@ -85,7 +84,7 @@ export class Catalog {
  * are complete.
  */
 export function useCatalog() {
-  const { under } = scope;
+  const under = folder();
   /** @type {(signal: AbortSignal, poll: import("./poll.js").Poll<Catalog>) => Promise<Catalog>} */
   const load = async (signal, poll) => {
     const catalog = new Catalog();

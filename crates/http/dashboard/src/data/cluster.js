@@ -19,6 +19,8 @@ export const history = {
   /** @type {Point[]} */ readMs: [],
   /** @type {Point[]} */ syncMs: [],
   /** @type {{ at: number, time: Date, text: string, tone: string, isElection: boolean }[]} */ changes: [],
+  /** When the leader, the members or their readiness last changed. */
+  changedAt: 0,
 };
 
 /** @type {ClusterStatus | undefined} */
@@ -113,12 +115,15 @@ function noteChanges(before, now) {
   const note = (text, tone, isElection = false) => {
     history.changes.unshift({ at: performance.now(), time: new Date(), text, tone, isElection });
     history.changes.splice(MAX_CHANGES);
+    history.changedAt = performance.now();
   };
   for (const { server, status } of now.members) {
     const then = before.members.find((member) => member.server === server);
     if (!then) note(`Server ${server} joined the cluster.`, "good");
     else if (then.status && !status) note(`Server ${server} stopped responding.`, "bad");
     else if (!then.status && status) note(`Server ${server} is responding again.`, "good");
+    // Readiness changes with every election, so it isn't worth a line in the list.
+    else if (then.status?.ready !== status?.ready) history.changedAt = performance.now();
   }
   for (const { server } of before.members) {
     if (!now.members.some((member) => member.server === server))

@@ -63,3 +63,17 @@ export function indented(json) {
 export function stringIn(json) {
   return json.startsWith('"') ? JSON.parse(json) : undefined;
 }
+
+/**
+ * Returns JSON without whitespace, or `undefined` if `text` isn't JSON.
+ * @param {string} text
+ * @returns {RawJson | undefined}
+ */
+export function compact(text) {
+  try {
+    JSON.parse(text);
+  } catch {
+    return undefined;
+  }
+  return text.match(TOKEN)?.join("");
+}

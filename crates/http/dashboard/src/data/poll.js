@@ -5,6 +5,8 @@ import { call, Problem } from "./api.js";
 
 /** How long a request can be in flight before the previous data counts as stale. */
 const OVERDUE_MS = 2500;
+/** Data is also stale once it is this much older than the poll's usual pause, whatever the reason. */
+const LATE_MS = 5000;
 /** The pause after a rejected request. It is long because the servers log every denial. */
 const AFTER_REFUSAL_MS = 60_000;
 /** The minimum pause between two requests. */
@@ -12,6 +14,9 @@ const LEAST_PAUSE_MS = 150;
 /**
  * The pause after a request is this many times the request's duration, so that polling a large list puts
  * little load on the leader. The result is limited to between 1 and 20 times the poll's usual pause.
+ *
+ * Only two slow requests in a row lengthen the pause, because a single one has usually just waited for the
+ * cluster to recover.
  */
 const RESTRAINT = 8;
 
@@ -24,6 +29,7 @@ export class Poll {
   loadedAt = 0;
   /** @type {number | undefined} */
   #openSince;
+  #lastDuration = 0;
   #isDue = false;
   #wake = () => {};
   #abort = new AbortController();
@@ -34,19 +40,22 @@ export class Poll {
    * @param {number} restraint
    */
   constructor(load, pauseMs, restraint) {
+    /** The usual pause between requests, which `load` may change. */
+    this.pauseMs = pauseMs;
     const { signal } = this.#abort;
     document.addEventListener("visibilitychange", () => this.#wake(), { signal });
-    this.#run(load, pauseMs, restraint);
+    this.#run(load, restraint);
   }
 
   get isLoading() {
     return this.#openSince !== undefined;
   }
 
-  /** Whether the data may be out of date, because the latest request failed or is overdue. */
+  /** Whether the data may be out of date, because it is old, or the latest request failed or is overdue. */
   get isStale() {
     const isOverdue = performance.now() - (this.#openSince ?? Infinity) > OVERDUE_MS;
-    return this.data !== undefined && (this.error !== undefined || isOverdue);
+    const isOld = performance.now() - this.loadedAt > this.pauseMs + LATE_MS;
+    return this.data !== undefined && (this.error !== undefined || isOverdue || isOld);
   }
 
   /** Records that a long request is making progress, so that it doesn't count as overdue. */
@@ -68,10 +77,9 @@ export class Poll {
 
   /**
    * @param {(signal: AbortSignal, poll: Poll<T>) => Promise<T>} load
-   * @param {number} pauseMs
    * @param {number} restraint
    */
-  async #run(load, pauseMs, restraint) {
+  async #run(load, restraint) {
     const { signal } = this.#abort;
     while (!signal.aborted) {
       if (document.hidden) {
@@ -81,12 +89,14 @@ export class Poll {
       const begun = performance.now();
       this.#openSince = begun;
       this.#isDue = false;
-      let pause = pauseMs;
+      let pause;
       try {
         this.data = await load(signal, this);
         this.error = undefined;
         this.loadedAt = performance.now();
-        pause = Math.max(pauseMs, Math.min(restraint * (this.loadedAt - begun), 20 * pauseMs));
+        const duration = Math.min(this.loadedAt - begun, this.#lastDuration);
+        this.#lastDuration = this.loadedAt - begun;
+        pause = Math.max(this.pauseMs, Math.min(restraint * duration, 20 * this.pauseMs));
       } catch (error) {
         this.error = Problem.from(error);
         pause = this.error.isFinal ? AFTER_REFUSAL_MS : 1000;

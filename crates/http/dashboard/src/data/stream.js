@@ -1,7 +1,8 @@
 // Follows a stream of server-sent events. We use `fetch`, because `EventSource` can't send an access token.
 
 import { redraw } from "../live.js";
-import { at, call, Problem, send } from "./api.js";
+import { at, Problem, send } from "./api.js";
+import { findResource } from "./catalog.js";
 
 const RETRY_MS = 1000;
 /** The gateway sends a heartbeat every 15 s, so a connection that is idle for this long is dead. */
@@ -50,8 +51,7 @@ export class Stream {
       try {
         if (!document.hidden) {
           // Check that the resource still exists, because watching a deleted resource would recreate it.
-          const found = await call("cluster/resources", { query: { under: path, limit: 1 }, signal });
-          if (found.resources[0]?.path !== path)
+          if (!(await findResource(path, signal)))
             throw new Problem({ status: 404, detail: "the resource no longer exists" });
           await this.#read(
             await send(at(`${noun}/events`, path), { signal, lastEventId: this.#lastEventId }),

@@ -1,6 +1,7 @@
 // The details of one resource: its size, its live content, and its holders and waiters.
 
 import { at, call, Problem } from "../data/api.js";
+import { findResource } from "../data/catalog.js";
 import { useRoute } from "../data/poll.js";
 import { Stream } from "../data/stream.js";
 import { h } from "../dom.js";
@@ -16,26 +17,21 @@ import {
   liveCard,
   loaded,
   notice,
+  pages,
   table,
-  usePages,
 } from "../parts/blocks.js";
 import { participantTable } from "../parts/clients.js";
 import { confirm } from "../parts/dialog.js";
 import { jsonCell, keyCell, message, paragraph, visible } from "../parts/text.js";
-import { href } from "../route.js";
+import { go, href, param } from "../route.js";
 import { askToAdd, entryActions, ttlButton } from "./entries.js";
 import { groupView, shardsView } from "./groups.js";
+import { useEntries } from "./key_filter.js";
 import { counterView, leaderView, valueView } from "./variables.js";
 
 /** @import { View } from "../dom.js" */
 /** @import { Poll } from "../data/poll.js" */
 
-const MAP_PAGE = 50;
-/**
- * The gateway closes a map after 10 seconds without a read. Poll more often than that, because closing and
- * reopening the map both write to the log.
- */
-const MAP_PAUSE_MS = 5000;
 const MAX_MESSAGES = 100;
 /** The maximum number of elements that the API returns in a sample of a set or a multimap. */
 const SAMPLE = 100;
@@ -49,6 +45,7 @@ const VIEWS = new Map([
   ["topic", topicView],
   ["group", (path) => [groupView(path), participantView(path)]],
   ["shards", shardsView],
+  ["rate-limiter", limiterView],
   ["set", sampleView],
   ["multimap", sampleView],
   [
@@ -107,19 +104,20 @@ function askToDelete({ path, kind, entries }) {
     ],
     consequence:
       "This permanently deletes the resource's data, and clients that have it open will get errors. Resources below this path are kept.",
+    permission: "manage",
     verb: "Delete",
     run: async () => {
       // The list may be up to a minute old, so check that this is still the resource that the user saw. Allow
       // for some growth, because a resource that is in use keeps changing.
-      const [now] = (await call("cluster/resources", { query: { under: path, limit: 1 } })).resources;
-      if (now?.path === path && (now.kind !== kind || now.entries > 2 * entries)) {
+      const now = await findResource(path);
+      if (now && (now.kind !== kind || now.entries > 2 * entries)) {
         const content = `${now.kind} with ${counted(now.entries, "entry", "entries")}`;
         throw Problem.notDone(
           `Nothing was deleted, because the resource changed to: ${content}. Check it, then try again.`,
         );
       }
       await call(at("cluster/resource", path), { method: "DELETE" });
-      location.hash = href("resources");
+      go({ path: null, key: null, after: null });
       return "Resource deleted.";
     },
   });
@@ -131,21 +129,15 @@ function askToDelete({ path, kind, entries }) {
  * @param {string} path
  */
 function mapView(path) {
-  const keys = useState(`keys ${path}`, { filter: "" });
-  const prefix = keys.filter || null;
-  const { page, buttons } = usePages(`${path} ${prefix}`);
-  /** @type {Poll<EntryPage>} */
-  const poll = useRoute(at("maps/entries", path), MAP_PAUSE_MS, {
-    query: { prefix, page, limit: MAP_PAGE },
-    raw: ["key", "value", "version"],
-  });
+  const { page, buttons } = pages();
+  const poll = useEntries(path, param("key"), page);
   const watched = useState(`entries ${path}`, { poll });
   watched.poll = poll;
   const stream = use(`map ${path}`, () => new Stream("maps", path, () => watched.poll.refresh()));
   /** @param {EntryPage} found */
   const entries = (found) => {
     if (found.entries.length === 0)
-      return [empty(prefix ? "No keys start with this prefix." : "The map is empty."), buttons(null)];
+      return [empty(param("key") ? "No keys match the filter." : "The map is empty."), buttons(null)];
     const rows = found.entries.map((entry) => ({
       key: entry.key,
       cells: [
@@ -159,7 +151,8 @@ function mapView(path) {
     return [table("entries", ["Key", "Value", "#Version", "#TTL", "!Actions"], rows), buttons(found.next)];
   };
   const add = button("Add entry", () => askToAdd(path, poll.data?.entries[0]));
-  return liveCard("Entries", stream, [filterField("Filter by key prefix", keys), add], loaded(poll, entries));
+  const filter = filterField("Filter by key or prefix", "key", { after: null });
+  return liveCard("Entries", stream, [filter, add], loaded(poll, entries));
 }
 
 /** @param {string} path */
@@ -211,6 +204,19 @@ function sampleView(path) {
     ];
   });
   return card("Elements", null, body);
+}
+
+/** @param {string} path */
+function limiterView(path) {
+  /** @type {Poll<{ keys: number, waiting: number }>} */
+  const poll = useRoute(at("rate-limiters/status", path), 1000);
+  const body = loaded(poll, ({ keys, waiting }) =>
+    facts([
+      ["Active keys", count(keys)],
+      ["Waiting calls", count(waiting)],
+    ]),
+  );
+  return card("Rate limiter", h("span.muted.small", {}, "Keys are stored as hashes"), body);
 }
 
 /** @param {string} path */

@@ -22,9 +22,7 @@ export function groupView(path) {
   });
   const body = loaded(poll, ({ members }) =>
     members.length > 0
-      ? firstRows(`members ${path}`, members, (shown) =>
-          table("group", ["Member", "State", "Data"], shown.map(row)),
-        )
+      ? firstRows(members, (shown) => table("group", ["Member", "State", "Data"], shown.map(row)))
       : empty("The group has no members."),
   );
   return card("Members", null, body);
@@ -64,7 +62,7 @@ export function shardsView(path) {
         ),
       names.length > 0 && notice("warn", `Shards without an owner: ${names.join(", ")}${more}`),
       members.length > 0
-        ? firstRows(`owners ${path}`, members, (shown) => table("shards", heads, shown.map(row)))
+        ? firstRows(members, (shown) => table("shards", heads, shown.map(row)))
         : empty("No members have joined yet."),
     ];
   });

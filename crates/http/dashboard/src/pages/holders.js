@@ -1,21 +1,28 @@
 // The Holders page, which lists the holders and waiters of all resources in the selected folder.
 
-import { scope } from "../data/catalog.js";
 import { useRoute } from "../data/poll.js";
 import { h } from "../dom.js";
 import { count, counted } from "../format.js";
-import { useState } from "../live.js";
-import { empty, filterField, loaded, NAME_A_FOLDER, notice, pageHead, scopeField } from "../parts/blocks.js";
+import {
+  empty,
+  filterField,
+  loaded,
+  NAME_A_FOLDER,
+  notice,
+  pageHead,
+  scopeField,
+  scopeNotice,
+} from "../parts/blocks.js";
 import { participantTable, reported, verified } from "../parts/clients.js";
+import { folder, param } from "../route.js";
 
 const MAX_ROWS = 5000;
 
 /** @returns {import("../dom.js").View} */
 export function holders() {
   /** @type {import("../data/poll.js").Poll<ParticipantPage>} */
-  const poll = useRoute("cluster/participants", 1000, { query: { under: scope.under, limit: MAX_ROWS } });
-  const state = useState("holders", { filter: "" });
-  const wanted = state.filter.trim().toLowerCase();
+  const poll = useRoute("cluster/participants", 1000, { query: { under: folder(), limit: MAX_ROWS } });
+  const wanted = param("filter").trim().toLowerCase();
   /** @param {Participant} participant */
   const fits = ({ path, kind, session, client }) =>
     !wanted ||
@@ -41,7 +48,8 @@ export function holders() {
     counted(poll.data?.participants.filter((row) => row.role === role).length ?? 0, role);
   const summary = poll.data ? `${having("holder")} · ${having("waiter")}` : "\u00a0";
   return [
-    pageHead("Holders and waiters", summary, scopeField(), filterField("Filter by path or client", state)),
+    pageHead("Holders and waiters", summary, scopeField(), filterField("Filter by path or client")),
+    scopeNotice(),
     h("section.card", {}, loaded(poll, list, NAME_A_FOLDER)),
   ];
 }

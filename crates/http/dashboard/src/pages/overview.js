@@ -120,7 +120,11 @@ function pageLink(subject, problem) {
   const target = PAGES[subject];
   if (!target) return null;
   const path = target.path?.exec(problem)?.[1];
-  return [" ", h("a", { href: href(target.page, path ? { path } : {}) }, `View ${target.page}`)];
+  // The doctor checks the whole cluster, so a folder could hide what it found.
+  return [
+    " ",
+    h("a", { href: href(target.page, { folder: null, path: path ?? null }) }, `View ${target.page}`),
+  ];
 }
 
 function changes() {

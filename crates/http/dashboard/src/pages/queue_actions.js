@@ -1,7 +1,9 @@
 // The actions that an operator can take on a queue and its tasks. Each one asks for confirmation first.
 
-import { at, call } from "../data/api.js";
-import { counted } from "../format.js";
+import { at, call, Problem, send } from "../data/api.js";
+import { findResource } from "../data/catalog.js";
+import { h } from "../dom.js";
+import { counted, duration, parseDuration } from "../format.js";
 import { confirm } from "../parts/dialog.js";
 import { paragraph, visible } from "../parts/text.js";
 import { errorSummary } from "../parts/trace.js";
@@ -16,6 +18,36 @@ const post = (action, path, query, report) => async () => {
   await call(at(`tasks/${action}`, path), { method: "POST", query });
   return report;
 };
+
+/**
+ * Revives or discards all dead tasks, and returns how many it affected.
+ * @param {string} action
+ * @param {string} path
+ */
+async function postForAll(action, path) {
+  const response = await send(at(`tasks/${action}`, path), { method: "POST", query: { all: "true" } });
+  return Number(response.headers.get("atomix-count"));
+}
+
+/**
+ * Revives all dead tasks, and reports how many were revived and why any others weren't.
+ * @param {string} path
+ */
+async function reviveAll(path) {
+  /** @type {() => Promise<number>} */
+  const dead = async () => (await call(at("tasks/counts", path))).dead;
+  const before = await dead();
+  const revived = await postForAll("revive", path);
+  // Neither count is enough alone: a revived task can die again, and another user can revive tasks too.
+  const skipped = Math.min(before - revived, await dead().catch(() => Infinity));
+  const result = `Revived ${counted(revived, "task")}.`;
+  if (skipped <= 0) return result;
+  const report =
+    `${result} ${counted(skipped, "task is", "tasks are")} still dead, because a waiting or running task ` +
+    "has the same deduplication key.";
+  if (revived === 0) throw Problem.notDone(report);
+  return report;
+}
 
 /**
  * @param {string} path
@@ -45,6 +77,40 @@ export function askToCancel(path, task) {
     verb: "Cancel task",
     dismissal: "Keep task",
     run: post("cancel", path, { id: task.id }, `Task ${task.id} canceled.`),
+  });
+}
+
+/**
+ * @param {string} path
+ * @param {Task} task
+ */
+export function askToAbort(path, task) {
+  confirm({
+    title: `Cancel running task ${task.id}?`,
+    subject: subject(path, task),
+    consequence:
+      "The worker is told to stop, and its fenced writes are rejected. The task isn't retried, and " +
+      "whatever the worker has already done isn't undone.",
+    verb: "Cancel task",
+    dismissal: "Keep task",
+    run: post("abort", path, { id: task.id }, `Task ${task.id} canceled.`),
+  });
+}
+
+/**
+ * @param {string} path
+ * @param {Task} task
+ */
+export function askToRunNow(path, task) {
+  confirm({
+    title: `Run task ${task.id} now?`,
+    subject: subject(path, task),
+    consequence:
+      "This ends the task's delay. It still waits for a free worker, for earlier tasks in its group, and " +
+      "while the queue is paused.",
+    verb: "Run now",
+    tone: "primary",
+    run: post("run-now", path, { id: task.id }, `Task ${task.id} is due now.`),
   });
 }
 
@@ -89,7 +155,7 @@ export function askToReviveAll(path, dead) {
       "The tasks go back into the queue with their attempts reset. A task stays dead if another task has the same deduplication key.",
     verb: "Revive all",
     tone: "primary",
-    run: post("revive", path, { all: "true" }, "Dead tasks revived."),
+    run: () => reviveAll(path),
   });
 }
 
@@ -104,7 +170,7 @@ export function askToDiscardAll(path, dead) {
     consequence:
       "This permanently deletes all dead tasks, including any that failed after you opened this dialog.",
     verb: "Discard all",
-    run: post("discard", path, { all: "true" }, "Dead tasks discarded."),
+    run: async () => `Discarded ${counted(await postForAll("discard", path), "task")}.`,
   });
 }
 
@@ -112,13 +178,40 @@ export function askToDiscardAll(path, dead) {
  * @param {string} path
  */
 export function askToPause(path) {
+  let length = "";
+  /** @param {{ target: HTMLInputElement }} event */
+  const oninput = ({ target }) => {
+    length = target.value.trim();
+  };
+  const field = h("input", {
+    "aria-label": "Duration",
+    placeholder: "Until you resume it",
+    autofocus: true,
+    oninput,
+  });
   confirm({
     title: "Pause this queue?",
     subject: subject(path),
+    form: () =>
+      h(
+        "label.beside",
+        {},
+        h("strong", {}, "Duration"),
+        field,
+        h("span.muted.small", {}, "such as 90s or 1h 30m"),
+      ),
     consequence:
       "Workers finish their current tasks but don't receive new ones. Producers can still submit tasks.",
     verb: "Pause",
-    run: post("pause", path, {}, "Queue paused."),
+    run: async () => {
+      const for_ms = parseDuration(length);
+      if (length && !for_ms)
+        throw Problem.notDone("enter a duration with a unit, such as 90s, 15m or 2h, or leave it empty");
+      // Pausing would create the queue again if it was deleted in the meantime.
+      if (!(await findResource(path))) throw Problem.notDone("the queue no longer exists");
+      await call(at("tasks/pause", path), { method: "POST", query: { for_ms } });
+      return for_ms ? `Queue paused for ${duration(for_ms)}.` : "Queue paused.";
+    },
   });
 }
 

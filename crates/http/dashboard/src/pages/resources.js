@@ -3,8 +3,18 @@
 import { useCatalog } from "../data/catalog.js";
 import { h } from "../dom.js";
 import { bytes, counted, duration } from "../format.js";
-import { useState } from "../live.js";
-import { button, empty, filterField, loaded, NAME_A_FOLDER, pageHead, scopeField } from "../parts/blocks.js";
+import {
+  button,
+  empty,
+  filterField,
+  loaded,
+  NAME_A_FOLDER,
+  orderButton,
+  pageHead,
+  scopeField,
+  scopeNotice,
+} from "../parts/blocks.js";
+import { param } from "../route.js";
 import { content } from "./content.js";
 import { tree } from "./tree.js";
 
@@ -18,18 +28,12 @@ export function resources(params) {
   const poll = useCatalog();
   const catalog = poll.data;
   const selected = params.get("path");
-  const order = useState("order of resources", { filter: "", isBySize: false });
+  const order = { filter: param("filter"), isBySize: param("order") === "size" };
   const node = selected ? catalog?.nodes.get(selected) : undefined;
   const age = catalog?.isComplete ? `updated ${duration(performance.now() - poll.loadedAt)} ago` : "loading…";
   const summary =
     catalog && `${counted(catalog.root.count, "resource")} · ${bytes(catalog.root.bytes)} · ${age}`;
-  const toggleOrder = () => {
-    order.isBySize = !order.isBySize;
-  };
-  const tools = [
-    filterField("Filter by path or type", order),
-    button("Largest first", toggleOrder, { pressed: order.isBySize }),
-  ];
+  const tools = [filterField("Filter by path or type"), orderButton("Largest first", "size")];
   const absent = catalog?.isComplete
     ? "There is no resource at this path in the selected folder."
     : "Loading…";
@@ -45,6 +49,7 @@ export function resources(params) {
       scopeField(),
       button("Refresh", () => poll.refresh()),
     ),
+    scopeNotice(),
     h(
       "div.split",
       {},

@@ -5,7 +5,6 @@ import { useManages } from "../data/cluster.js";
 import { usePoll, useRoute } from "../data/poll.js";
 import { h } from "../dom.js";
 import { count, counted, duration, measure } from "../format.js";
-import { useState } from "../live.js";
 import {
   badge,
   button,
@@ -15,6 +14,7 @@ import {
   filterField,
   firstRows,
   loaded,
+  orderButton,
   pageHead,
   table,
 } from "../parts/blocks.js";
@@ -27,7 +27,7 @@ import {
   verified,
 } from "../parts/clients.js";
 import { confirm } from "../parts/dialog.js";
-import { href } from "../route.js";
+import { href, param } from "../route.js";
 
 /** @import { View } from "../dom.js" */
 
@@ -56,28 +56,21 @@ async function loadAll(signal) {
 /** @returns {View} */
 function list() {
   const poll = usePoll("sessions", 2000, loadAll);
-  const state = useState("order of sessions", { filter: "", isByRate: false });
-  const wanted = state.filter.trim().toLowerCase();
+  const wanted = param("filter").trim().toLowerCase();
   /** @param {Session} session */
   const fits = ({ session, client }) =>
     !wanted || [session, verified(client), reported(client)].join("\n").toLowerCase().includes(wanted);
   const heads = ["Session", "Client", "State", "#Requests/s", "#Writes", "#Age", "!Action"];
   const body = loaded(poll, (all) => {
     const rows = all.filter(fits);
-    if (state.isByRate) rows.sort((a, b) => b.requests_per_second - a.requests_per_second);
+    if (param("order") === "rate") rows.sort((a, b) => b.requests_per_second - a.requests_per_second);
     if (rows.length === 0) return empty("No sessions match the filter.");
-    return firstRows("sessions", rows, (shown) => table("sessions", heads, shown.map(rowOf)));
+    return firstRows(rows, (shown) => table("sessions", heads, shown.map(rowOf)));
   });
-  const toggleOrder = () => {
-    state.isByRate = !state.isByRate;
-  };
   const limit =
     useManages() === false ? " under your name. You need the manage permission at / to see the others." : "";
   const summary = poll.data ? counted(poll.data.length, "open session") + limit : "\u00a0";
-  const tools = [
-    filterField("Filter by ID or client", state),
-    button("Busiest first", toggleOrder, { pressed: state.isByRate }),
-  ];
+  const tools = [filterField("Filter by ID or client"), orderButton("Busiest first", "rate")];
   return [pageHead("Sessions", summary, tools), h("section.card", { key: "list" }, body)];
 }
 

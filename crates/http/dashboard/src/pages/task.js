@@ -6,7 +6,7 @@ import { useState } from "../live.js";
 import { badge, button, facts } from "../parts/blocks.js";
 import { jsonCell, text } from "../parts/text.js";
 import { errorText } from "../parts/trace.js";
-import { askToCancel, askToDiscard, askToRevive } from "./queue_actions.js";
+import { askToAbort, askToCancel, askToDiscard, askToRevive, askToRunNow } from "./queue_actions.js";
 
 /** @import { View } from "../dom.js" */
 
@@ -20,7 +20,7 @@ const JITTER_MS = 2500;
  * @param {number} estimate in Unix milliseconds
  * @returns {View}
  */
-function moment(key, estimate) {
+export function moment(key, estimate) {
   const shown = useState(`moment ${key}`, { time: estimate });
   if (Math.abs(shown.time - estimate) > JITTER_MS) shown.time = estimate;
   return clockTime(shown.time);
@@ -79,6 +79,10 @@ export function taskItem(path, task, readAt) {
       {},
       h("strong", {}, `Task ${id}`),
       task.unreadable && badge("a worker couldn't decode it", "warn"),
+      state === "waiting" &&
+        task.delay_ms > 0 &&
+        button("Run now", () => askToRunNow(path, task), { name: `Run task ${id} now` }),
+      state === "in-hand" && button("Cancel", () => askToAbort(path, task), { name: `Cancel task ${id}` }),
       state === "waiting" && button("Cancel", () => askToCancel(path, task), { name: `Cancel task ${id}` }),
       state === "dead" && [
         button("Revive", () => askToRevive(path, task), { name: `Revive task ${id}` }),

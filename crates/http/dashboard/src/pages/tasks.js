@@ -1,8 +1,8 @@
 // The Tasks page, which lists the task queues and shows the tasks in the selected one.
 
 import { at } from "../data/api.js";
-import { useCatalog } from "../data/catalog.js";
-import { useRoute } from "../data/poll.js";
+import { findResource } from "../data/catalog.js";
+import { usePoll, useRoute } from "../data/poll.js";
 import { h } from "../dom.js";
 import { count, counted } from "../format.js";
 import { useState } from "../live.js";
@@ -15,15 +15,16 @@ import {
   NAME_A_FOLDER,
   notice,
   pageHead,
+  pages,
   scopeField,
+  scopeNotice,
   table,
-  usePages,
 } from "../parts/blocks.js";
 import { paragraph, text, visible } from "../parts/text.js";
-import { href } from "../route.js";
+import { fullPath, here } from "../route.js";
 import { askToDiscardAll, askToPause, askToResume, askToReviveAll } from "./queue_actions.js";
-import { queueList } from "./queue_list.js";
-import { clockTime, taskItem } from "./task.js";
+import { queueList, useQueueRows, useQueues } from "./queue_list.js";
+import { clockTime, moment, taskItem } from "./task.js";
 
 /** @import { View } from "../dom.js" */
 /** @import { Poll } from "../data/poll.js" */
@@ -35,33 +36,35 @@ const PAGE = 25;
  * @returns {View}
  */
 export function tasks(params) {
-  const poll = useCatalog();
-  const state = useState("queues", { filter: "", first: /** @type {string | undefined} */ (undefined) });
-  // Remember the default selection, so that a newly created queue doesn't replace the one being viewed.
-  state.first ??= poll.data?.queues[0]?.path;
-  const selected = params.get("path") ?? state.first;
-  /** @param {import("../data/catalog.js").Catalog} catalog */
-  const list = ({ queues, isComplete }) => {
-    const found = queues.filter(({ path }) => path.toLowerCase().includes(state.filter.trim().toLowerCase()));
-    if (found.length === 0) return empty(isComplete ? "No queues found." : "Loading…");
-    return queueList(found, selected);
-  };
+  const poll = useQueues();
+  const rows = useQueueRows(poll.data?.queues ?? []);
+  const state = useState("queues", { first: /** @type {string | undefined} */ (undefined) });
+  // Remember the default selection, so that a change in the order doesn't replace the queue being viewed.
+  state.first ??= rows[0]?.queue.path;
+  const chosen = params.get("path");
+  const selected = chosen ? fullPath(chosen) : state.first;
+  const isPartial = poll.data?.queues.some(({ counts }) => !counts);
+  const list = () => [
+    isPartial && notice("plain", "Some queues weren't checked. If there are hundreds, enter a folder."),
+    queueList(rows, selected),
+  ];
   return [
-    pageHead("Tasks", poll.data ? counted(poll.data.queues.length, "queue") : "\u00a0", scopeField()),
+    pageHead("Tasks", poll.data ? counted(poll.data.total, "queue") : "\u00a0", scopeField()),
+    scopeNotice(),
     h(
       "div.split.narrow",
       {},
       h(
-        "section.card",
+        "section.card.browser",
         {},
-        h("header", {}, filterField("Filter queues", state)),
+        h("header", {}, filterField("Filter by path or label")),
         loaded(poll, list, NAME_A_FOLDER),
       ),
       h(
         "div.stack",
         { key: selected ?? "" },
         selected
-          ? queue(selected, params.get("state"))
+          ? queueIfAny(selected, params.get("state"))
           : h("section.card", {}, empty("Select a queue to see its tasks.")),
       ),
     ),
@@ -72,18 +75,31 @@ export function tasks(params) {
  * @param {string} path
  * @param {string | null} chosen
  */
+function queueIfAny(path, chosen) {
+  // The API treats a missing queue as an empty one, which would hide a mistake in a link.
+  const poll = usePoll(`queue ${path}`, 2000, (signal) => findResource(path, signal));
+  if (poll.data?.kind === "queue" && !poll.error?.isFinal) return queue(path, chosen);
+  const absent = () =>
+    empty("No such queue. It may have been deleted, or removed because it was empty and unused.");
+  return card(paragraph(visible(path), "mono"), null, loaded(poll, absent));
+}
+
+/**
+ * @param {string} path
+ * @param {string | null} chosen
+ */
 function queue(path, chosen) {
   /** @type {Poll<TaskCounts>} */
   const poll = useRoute(at("tasks/counts", path), 1000);
   const opened = useState(`state of ${path}`, { state: /** @type {string | undefined} */ (undefined) });
-  const body = loaded(poll, ({ due, delayed, unreadable, in_hand, dead, paused }) => {
+  const body = loaded(poll, ({ due, delayed, unreadable, in_hand, dead, paused, resumes_in_ms }) => {
     opened.state ??= dead > 0 ? "dead" : "waiting";
     const present = chosen ?? opened.state;
     /** @type {(state: string, label: string, number: number) => View} */
     const tab = (state, label, number) =>
       h(
         "a",
-        { href: href("tasks", { path, state }), "aria-current": state === present && "true" },
+        { href: here({ path, state, after: null }), "aria-current": state === present && "true" },
         label,
         h("strong", {}, count(number)),
       );
@@ -92,8 +108,10 @@ function queue(path, chosen) {
       tab("in-hand", "In progress", in_hand),
       tab("dead", "Dead", dead),
     ];
+    const readAt = Date.now() - (performance.now() - poll.loadedAt);
+    const end = resumes_in_ms !== null && [" It resumes on ", moment("resumes", readAt + resumes_in_ms), "."];
     return [
-      paused && notice("warn", "This queue is paused, so workers aren't receiving tasks."),
+      paused && notice("warn", "This queue is paused, so workers aren't receiving tasks.", end),
       h("nav.tabs", { "aria-label": "States" }, tabs),
       present === "dead" &&
         dead > 1 &&
@@ -128,7 +146,11 @@ function schedules(path) {
   const caveat = h("span.muted.small", {}, "A schedule only submits tasks while a client is running it");
   return (
     rows.length > 0 &&
-    card("Schedules", caveat, table("schedules", ["Name", "Schedule", "Last run", "Next run"], rows))
+    card(
+      "Schedules",
+      caveat,
+      loaded(poll, () => table("schedules", ["Name", "Schedule", "Last run", "Next run"], rows)),
+    )
   );
 }
 
@@ -137,7 +159,7 @@ function schedules(path) {
  * @param {string} state
  */
 function taskList(path, state) {
-  const { page, buttons } = usePages(`${path} ${state}`);
+  const { page, buttons } = pages({ path, state });
   /** @type {Poll<{ tasks: Task[], next: string | null }>} */
   const poll = useRoute(at("tasks/list", path), 2000, {
     query: { state, page, limit: PAGE },

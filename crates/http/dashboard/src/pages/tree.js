@@ -5,7 +5,7 @@ import { bytes, count } from "../format.js";
 import { redraw, useState } from "../live.js";
 import { badge, empty } from "../parts/blocks.js";
 import { line } from "../parts/text.js";
-import { href } from "../route.js";
+import { go } from "../route.js";
 
 /** @import { Catalog, TreeNode } from "../data/catalog.js" */
 /** @typedef {{ filter: string, isBySize: boolean }} Order */
@@ -123,8 +123,7 @@ class Tree {
     if (!node.resource || this.revealed === node.path || !this.isOpen(node))
       this.setOpen(node, !this.isOpen(node));
     this.revealed = node.path;
-    location.hash = href("resources", { path: node.path });
-    redraw();
+    go({ path: node.path, key: null, after: null, rows: null });
   }
 
   /** @param {KeyboardEvent} event */

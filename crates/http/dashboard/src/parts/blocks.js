@@ -1,10 +1,10 @@
 // The components that the pages are built from.
 
-import { scope, setScope } from "../data/catalog.js";
 import { h } from "../dom.js";
 import { count, duration, sentence } from "../format.js";
-import { redraw, useState } from "../live.js";
-import { message } from "./text.js";
+import { redraw } from "../live.js";
+import { folder, fullPath, go, here, param, replace, route } from "../route.js";
+import { message, visible } from "./text.js";
 
 /** @import { View } from "../dom.js" */
 
@@ -84,38 +84,48 @@ export function button(label, action, { obstacle, tone, name, key, pressed } = {
 }
 
 /**
- * Returns a search field that stores its text in `state.filter` as the user types.
+ * Returns a search field that stores its text in a parameter as the user types.
  * @param {string} label
- * @param {{ filter: string }} state
+ * @param {string} name
+ * @param {import("../route.js").Params} resets the parameters that no longer apply when the text changes
  */
-export function filterField(label, state) {
+export function filterField(label, name = "filter", resets = {}) {
   /** @param {{ target: HTMLInputElement }} event */
-  const oninput = ({ target }) => {
-    state.filter = target.value;
-    redraw();
-  };
+  const oninput = ({ target }) => replace({ ...resets, [name]: target.value });
   return h("input", {
     type: "search",
     placeholder: label,
     "aria-label": label,
-    value: state.filter,
+    value: param(name),
     oninput,
   });
+}
+
+/**
+ * Returns a button that switches the `order` parameter on and off.
+ * @param {string} label
+ * @param {string} order
+ */
+export function orderButton(label, order) {
+  const pressed = param("order") === order;
+  return button(label, () => replace({ order: pressed ? null : order }), { pressed });
+}
+
+/** Returns a reminder that the page leaves out everything outside the folder. */
+export function scopeNotice() {
+  const link = h("a", { href: here({ folder: null }) }, "Show all folders");
+  const name = h("bdi.mono", { dir: "ltr" }, visible(folder()));
+  return folder() !== "/" && notice("accent", "This page only shows the folder ", name, ". ", link);
 }
 
 /** Returns the field in which the user chooses the folder that the pages show. */
 export function scopeField() {
   /** @param {{ target: HTMLInputElement }} event */
   const onchange = ({ target }) => {
-    setScope(target.value);
-    redraw();
+    const wanted = fullPath(target.value.trim());
+    go({ folder: wanted === "/" ? null : wanted });
   };
-  return h(
-    "label.scope",
-    {},
-    "Folder",
-    h("input.mono", { value: scope.under, spellcheck: "false", onchange }),
-  );
+  return h("label.scope", {}, "Folder", h("input.mono", { value: folder(), spellcheck: "false", onchange }));
 }
 
 /**
@@ -147,29 +157,27 @@ export function table(name, heads, rows) {
 /**
  * Shows the first rows of a list, with a button to show more.
  * @template T
- * @param {string} key
  * @param {T[]} rows
  * @param {(shown: T[]) => View} view
+ * @param {number} least the number of rows that must be shown in any case
  * @returns {View}
  */
-export function firstRows(key, rows, view) {
-  const state = useState(`rows ${key}`, { most: ROWS });
-  const more = button("Show more", () => {
-    state.most += ROWS;
-  });
-  const hasMore = rows.length > state.most;
+export function firstRows(rows, view, least = 0) {
+  const most = Math.max(ROWS, least, Number.parseInt(param("rows"), 10) || 0);
+  const more = button("Show more", () => replace({ rows: String(most + ROWS) }));
   return [
-    view(rows.slice(0, state.most)),
-    hasMore && h("footer", {}, `Showing ${count(state.most)} of ${count(rows.length)}`, more),
+    view(rows.slice(0, most)),
+    rows.length > most && h("footer", {}, `Showing ${count(most)} of ${count(rows.length)}`, more),
   ];
 }
 
 /**
  * Returns the current page cursor for a paginated API list, and a function that renders the paging buttons.
- * @param {string} key
+ * The API can't page backward, so the URL has the cursor of each page up to the current one.
+ * @param {import("../route.js").Params} list the parameters that identify the list, if the URL may lack them
  */
-export function usePages(key) {
-  const { cursors } = useState(`pages ${key}`, { cursors: /** @type {string[]} */ ([]) });
+export function pages(list = {}) {
+  const cursors = route().params.getAll("after");
   /** @type {(next: string | null | undefined) => View} */
   const buttons = (next) =>
     (Boolean(next) || cursors.length > 0) &&
@@ -177,10 +185,12 @@ export function usePages(key) {
       "footer",
       {},
       `Page ${cursors.length + 1}`,
-      button("Previous", () => cursors.pop(), {
+      button("Previous", () => go({ ...list, after: cursors.slice(0, -1) }), {
         obstacle: cursors.length === 0 && "This is the first page.",
       }),
-      button("Next", () => cursors.push(next ?? ""), { obstacle: !next && "This is the last page." }),
+      button("Next", () => go({ ...list, after: [...cursors, next ?? ""] }), {
+        obstacle: !next && "This is the last page.",
+      }),
     );
   return { page: cursors.at(-1), buttons };
 }
@@ -195,16 +205,26 @@ export function usePages(key) {
  */
 export function loaded(poll, view, ifForbidden = null) {
   const { data, error } = poll;
-  const reason = message(sentence(error?.message ?? "the cluster is responding slowly"));
   if (data === undefined || error?.isFinal) {
     if (!error) return empty("Loading…");
-    return notice(error.isFinal ? "plain" : "warn", reason, " ", error.status === 403 && ifForbidden);
+    return notice(
+      error.isFinal ? "plain" : "warn",
+      message(sentence(error.message)),
+      " ",
+      error.status === 403 && ifForbidden,
+    );
   }
-  const age = duration(performance.now() - poll.loadedAt);
-  return [
-    poll.isStale && notice("warn", h("strong", {}, `Last updated ${age} ago. `), reason),
-    h("div.loaded", { class: poll.isStale && "stale" }, view(data)),
-  ];
+  return [staleNotice(poll), h("div.loaded", { class: poll.isStale && "stale" }, view(data))];
+}
+
+/**
+ * Returns a warning with the age of a poll's data, if that data is stale.
+ * @param {Pick<import("../data/poll.js").Poll<unknown>, "isStale" | "error" | "loadedAt">} poll
+ */
+export function staleNotice({ isStale, error, loadedAt }) {
+  const reason = message(sentence(error?.message ?? "the cluster is responding slowly"));
+  const age = duration(performance.now() - loadedAt);
+  return isStale && notice("warn", h("strong", {}, `Last updated ${age} ago. `), reason);
 }
 
 export const NAME_A_FOLDER = "In the Folder field above, enter a path that you have permission to read.";

@@ -1,9 +1,8 @@
 // Shows clients, holders and waiters, and lets an operator revoke what a client holds.
 
 import { at, call } from "../data/api.js";
-import { useManages } from "../data/cluster.js";
 import { h } from "../dom.js";
-import { duration } from "../format.js";
+import { counted, duration } from "../format.js";
 import { href } from "../route.js";
 import { badge, button, firstRows, table } from "./blocks.js";
 import { confirm } from "./dialog.js";
@@ -11,6 +10,8 @@ import { paragraph, text, visible } from "./text.js";
 
 /** @import { View } from "../dom.js" */
 
+/** The most grants that a dialog lists by name. */
+const NAMED = 10;
 /** What an operator can revoke, by resource type. */
 const REVOCABLE = new Map([
   ["lock", "lock"],
@@ -66,30 +67,48 @@ export function isHttpCaller({ reported }) {
   return !reported?.version && /^HTTP($|: | from )/.test(String(reported?.label));
 }
 
+/** @param {Participant} participant */
+function isRevocable({ role, kind, token, revoked }) {
+  return role === "holder" && REVOCABLE.has(kind) && token !== null && !revoked;
+}
+
 /**
  * @param {Participant} grant
- * @param {string} caveat
+ * @param {Participant[]} participants
  */
-function askToRevoke({ path, kind, detail, token, session, client }, caveat) {
-  const noun = REVOCABLE.get(kind);
+function askToRevoke(grant, participants) {
+  const { path, kind, detail, token, session, client } = grant;
+  const noun = REVOCABLE.get(kind) ?? kind;
+  // The cluster revokes all of the session's grants at this path, up to the given fencing token.
+  /** @param {Participant} other */
+  const isIncluded = (other) =>
+    other.path === path && other.session === session && (other.token ?? Infinity) <= (token ?? 0);
+  const others = participants.filter((other) => other !== grant && isRevocable(other) && isIncluded(other));
+  const names = others.slice(0, NAMED).map((other) => visible(other.detail));
+  if (others.length > NAMED) names.push(`and ${others.length - NAMED} more`);
+  /** @type {[string, View][]} */
+  const alsoRevoked = others.length > 0 ? [["Also revoked", paragraph(names.join("\n"))]] : [];
+  const more = others.length > 0 ? ` and ${counted(others.length, "other")}` : "";
   const handover = isHttpCaller(client)
     ? "The holder uses HTTP, so it may keep working until it next renews its session. The next client can " +
       `acquire the ${noun} once the holder releases it or its validity period ends.`
     : `A connected holder is notified immediately. The next client can acquire the ${noun} once the holder ` +
       "releases it. If the holder doesn't, the cluster closes its session.";
   confirm({
-    title: `Revoke this ${noun}?`,
+    title: `Revoke this ${noun}${more}?`,
     subject: [
       ["Resource", paragraph(visible(path), "mono")],
       ["Holds", paragraph(`${visible(detail)}, with fencing token ${token}`)],
+      ...alsoRevoked,
       ["Session", session],
       ...clientFacts(client),
     ],
-    consequence: `${handover} The holder also loses anything that it acquired earlier from this resource.${caveat}`,
+    consequence: `${handover} The holder also loses anything that it acquired earlier from this resource.`,
+    permission: "manage",
     verb: "Revoke",
     run: async () => {
       await call(at("cluster/revoke", path), { method: "POST", query: { token, session } });
-      return `Revoked the ${noun} of session ${session}.`;
+      return `Revoked the ${noun}${more} of session ${session}.`;
     },
   });
 }
@@ -99,9 +118,6 @@ function askToRevoke({ path, kind, detail, token, session, client }, caveat) {
  * @param {{ hasPaths: boolean, hasClients: boolean }} columns
  */
 export function participantTable(participants, { hasPaths, hasClients }) {
-  // Only a user who manages the whole cluster can read the ACL. For anyone else, we can't tell whether a
-  // revocation is allowed, so we offer the button and let the cluster decide.
-  const caveat = useManages() === false ? " You need the manage permission for this path." : "";
   /** @type {(participant: Participant, index: number, all: Participant[]) => Parameters<typeof table>[2][0]} */
   const row = (participant, index, all) => {
     const { path, kind, role, detail, revoked, session, client } = participant;
@@ -110,7 +126,6 @@ export function participantTable(participants, { hasPaths, hasClients }) {
     const continues = hasPaths && hasClients && all[index - 1]?.path === path;
     const link = h("a", { href: href("resources", { path }) }, text(path, "mono"));
     const name = `Revoke the ${REVOCABLE.get(kind)} of session ${session} at ${visible(path)}`;
-    const canRevoke = role === "holder" && REVOCABLE.has(kind) && token !== null && !revoked;
     const cells = [
       hasPaths && [!continues && [link, text(kind, "muted small")]],
       [
@@ -127,7 +142,7 @@ export function participantTable(participants, { hasPaths, hasClients }) {
       hasClients && [h("a", { href: href("sessions", { id: String(session) }) }, session)],
       [token ?? "–"],
       [duration(participant.duration_ms, participant.duration_is_lower_bound)],
-      [canRevoke && button("Revoke", () => askToRevoke(participant, caveat), { name })],
+      [isRevocable(participant) && button("Revoke", () => askToRevoke(participant, participants), { name })],
     ];
     const key = JSON.stringify([path, role, session, token, detail]);
     return { key, cells: cells.filter(Boolean), class: continues && "continues" };
@@ -142,5 +157,5 @@ export function participantTable(participants, { hasPaths, hasClients }) {
     "!Action",
   ];
   const shown = heads.filter((head) => head !== false);
-  return firstRows("participants", participants, (rows) => table("participants", shown, rows.map(row)));
+  return firstRows(participants, (rows) => table("participants", shown, rows.map(row)));
 }

@@ -1,7 +1,7 @@
 // Asks the user to confirm an action, and then reports the result.
 
 import { Problem } from "../data/api.js";
-import { useClusterName } from "../data/cluster.js";
+import { useClusterName, useManages } from "../data/cluster.js";
 import { refreshAll } from "../data/poll.js";
 import { h } from "../dom.js";
 import { sentence } from "../format.js";
@@ -19,6 +19,7 @@ import { message, text } from "./text.js";
  * @property {[string, View][]} subject
  * @property {() => View} [form] the fields that the user fills in
  * @property {string} consequence
+ * @property {string} [permission] what the user needs at the resource's path, which is `write` by default
  * @property {string} verb
  * @property {string} [dismissal] the label of the button that closes the dialog, if "Cancel" would be ambiguous
  * @property {string} [tone] the color of the button, which is `danger` by default
@@ -82,11 +83,16 @@ function close() {
 function content(asked) {
   const { question, isRunning, error } = asked;
   const obstacle = isRunning && "The request is in progress.";
+  // Only a user who manages the whole cluster can read the ACL. For anyone else, we can't tell whether an
+  // action is allowed, so we offer it and let the cluster decide.
+  const caveat =
+    useManages() === false &&
+    message(` You need the \`${question.permission ?? "write"}\` permission for this path.`);
   return [
     h("h2", { id: "question" }, question.title),
     facts([["Cluster", text(useClusterName() ?? "Unknown")], ...question.subject]),
     question.form?.(),
-    h("p.muted", { id: "consequence" }, question.consequence),
+    h("p.muted", { id: "consequence" }, question.consequence, caveat),
     h("div", { role: "alert" }, error && notice("bad", message(explain(error)))),
     h(
       "div.tools",

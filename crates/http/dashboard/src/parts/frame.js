@@ -1,14 +1,15 @@
 // The frame around every page (navigation, cluster health and the theme switch), and the sign-in form.
 
-import { access, changeToken } from "../data/api.js";
+import { access, changeToken, signOut } from "../data/api.js";
 import { leaderOf, useClusterName, useManages, useStatus } from "../data/cluster.js";
 import { useDoctor } from "../data/doctor.js";
+import { useRoute } from "../data/poll.js";
 import { h } from "../dom.js";
 import { counted, sentence } from "../format.js";
 import { redraw } from "../live.js";
 import { href } from "../route.js";
-import { badge, button, notice } from "./blocks.js";
-import { message, text } from "./text.js";
+import { badge, button, notice, staleNotice } from "./blocks.js";
+import { message, text, visible } from "./text.js";
 
 /** @import { View } from "../dom.js" */
 
@@ -48,13 +49,31 @@ function health() {
 
 /** Returns a link to the doctor's findings if any of them need attention. */
 function doctorWarnings() {
-  const findings = useDoctor()?.poll.data?.findings ?? [];
+  const poll = useDoctor()?.poll;
+  const findings = poll?.data?.findings ?? [];
+  const props = { href: href("overview"), class: (poll?.isStale || useStatus().isStale) && "stale" };
   /** @type {(severity: string, noun: string, tone: string) => View} */
   const link = (severity, noun, tone) => {
     const found = findings.filter((finding) => finding.severity === severity).length;
-    return found > 0 && h("a", { href: href("overview") }, badge(counted(found, noun), tone));
+    return found > 0 && h("a", props, badge(counted(found, noun), tone));
   };
   return [link("critical", "critical problem", "bad"), link("warning", "warning", "warn")];
+}
+
+/** Explains why a user who doesn't manage the cluster sees less than an administrator. */
+function limitsNotice() {
+  // Such a user only sees the sessions that have their own name.
+  /** @type {string | null | undefined} */
+  const name = useRoute("cluster/sessions", 60_000, { query: { limit: 1 } }).data?.sessions[0]?.client.name;
+  return notice(
+    "plain",
+    h("strong", {}, name ? ["You are signed in as ", h("bdi", {}, visible(name)), ". "] : null),
+    message(
+      "You don't have the `manage` permission at `/`, so you can't see the doctor's findings or other " +
+        "clients' sessions, close sessions, or control servers. To change data or tasks, you need `write` " +
+        "for their path. An administrator can grant permissions with `atomix permit add`.",
+    ),
+  );
 }
 
 /**
@@ -73,6 +92,8 @@ export function frame(pages, present, content) {
   // Offer to sign in only if the ACL restricts this user. A token is no use to someone who has all
   // permissions.
   const isLimited = useManages() === false;
+  // If the dashboard has lost its server, nothing on the page is current, even if it is rarely polled.
+  const status = useStatus();
   const skip = () => document.querySelector("main")?.focus();
   return [
     h("button.skip", { type: "button", onclick: skip }, "Skip to content"),
@@ -88,16 +109,31 @@ export function frame(pages, present, content) {
         isLimited && badge("Limited permissions"),
         button(`Theme: ${theme}`, nextTheme, { tone: "quiet" }),
         access.token
-          ? button("Sign out", () => changeToken(null), { tone: "quiet" })
+          ? button("Sign out", signOut, { tone: "quiet" })
           : isLimited && button("Sign in", askForToken, { tone: "quiet" }),
       ),
     ),
-    h("main", { tabindex: -1, "data-page": present }, h("div.page", { key: present }, content)),
+    h(
+      "main",
+      { tabindex: -1, "data-page": present },
+      h(
+        "div.page",
+        { key: present },
+        staleNotice(status),
+        isLimited && limitsNotice(),
+        h("div.stack", { class: status.isStale && "stale" }, content),
+      ),
+    ),
   ];
 }
 
 /** @returns {View} */
 export function signIn() {
+  // Keep asking, so that the form goes away if the cluster accepts the user once it has a leader.
+  if (access.isUnconfirmed) useStatus();
+  const unconfirmed = access.token
+    ? "The cluster can't check tokens yet, because it has no leader. Your token will be tried again automatically."
+    : "The cluster has no leader, so it can only accept the tokens that its running servers already know.";
   /** @param {SubmitEvent & { target: HTMLFormElement }} event */
   const onsubmit = (event) => {
     event.preventDefault();
@@ -125,6 +161,7 @@ export function signIn() {
       ),
     ),
     h("div", { role: "alert" }, access.refusal && notice("bad", message(sentence(access.refusal)))),
+    h("div", { role: "status" }, access.isUnconfirmed && notice("warn", unconfirmed)),
     !isSecureContext &&
       notice("warn", "This page doesn't use HTTPS, so your token will be sent unencrypted."),
     h("label", {}, "Access token", h("input.mono", field)),

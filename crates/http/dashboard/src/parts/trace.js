@@ -9,19 +9,48 @@ const MAX_TRACE_CHARACTERS = 50_000;
 const COLOR_CODES = /\u001b\[[\d;]*m/g;
 /** Matches a frame rather than the "Traceback" heading, because a worker may keep only the end of a long trace. */
 const PYTHON_FRAME = /^ {2}File ".*", line \d+/;
+/** Matches a frame in the traces of Java, JavaScript, .NET and Ruby, and in a Rust backtrace. */
+const FRAME = /^\s+(at|from) \S/;
+/** Matches the line that precedes the message of a Rust panic. */
+const RUST_PANIC = /panicked at .*:\d+:\d+:$/;
+/** Matches the message of a crash in Go or PHP. */
+const CRASH = /^(panic|(PHP )?fatal error): /i;
+const EXCEPTION = /^\S.*(Error|Exception)\b|^(Error|Exception)\b/;
+const COMPLAINT = /\b(error|fatal|failed|cannot)\b/i;
+/** Matches the start of a failed command's error, which continues with the end of the command's output. */
+const EXIT = /^exit code \d+( \(\w+\))?: /;
 
 /** @param {string} raw */
 const linesOf = (raw) => raw.replace(COLOR_CODES, "").trim().split(/\r?\n/);
 
 /**
- * Returns the line of an error that says what went wrong. Python prints the exception after the stack trace,
- * whereas other languages start with it.
+ * Returns the line of an error that says what went wrong. Log output can come before it, and each language
+ * puts it in a different place.
  * @param {string} raw
  */
 export function errorSummary(raw) {
-  const lines = linesOf(raw);
-  const lastFrame = lines.findLastIndex((line) => PYTHON_FRAME.test(line));
-  return lines.slice(lastFrame + 1).find((line) => /^\S/.test(line)) ?? lines[0] ?? "";
+  const whole = linesOf(raw);
+  const lines = whole.map((line, index) => (index === 0 ? line.replace(EXIT, "") : line));
+  /** @param {string} line */
+  const isUnindented = (line) => /^\S/.test(line);
+  /** @type {(place: number) => string | undefined} */
+  const after = (place) => (place < 0 ? undefined : lines.slice(place + 1).find(isUnindented));
+  const beforeTrace = lines.slice(
+    0,
+    Math.max(
+      0,
+      lines.findIndex((line) => FRAME.test(line)),
+    ),
+  );
+  const output = whole[0] === lines[0] ? [] : lines;
+  const found =
+    after(lines.findLastIndex((line) => PYTHON_FRAME.test(line))) ??
+    after(lines.findIndex((line) => RUST_PANIC.test(line))) ??
+    lines.find((line) => CRASH.test(line)) ??
+    beforeTrace.findLast((line) => EXCEPTION.test(line)) ??
+    output.findLast((line) => COMPLAINT.test(line)) ??
+    output.findLast(isUnindented);
+  return found === undefined || found === lines[0] ? (whole[0] ?? "") : found;
 }
 
 /**
