@@ -94,7 +94,8 @@ struct Reset {
 struct CallId {
     /// A unique string, such as a UUID, that makes this call safe to retry. For 60 seconds after the call was
     /// permitted, a retry with the same key, rate and cost is permitted on any server without a second
-    /// charge. A rejected call is decided again.
+    /// charge. A rejected call is decided again. Never forward a key that the user whom you are limiting has
+    /// chosen.
     #[param(rename = "Idempotency-Key", nullable = false, pattern = "^[!-~]{1,255}$")]
     key: Option<String>,
 }

@@ -1,7 +1,6 @@
 //! The error type for rate limiters.
 
 use atomix_resource::grant::{Denied, Refusal};
-use atomix_resource::limits::LOCK_WAITERS;
 use atomix_resource::{Effect, HasEffect, ResourceError};
 use thiserror::Error;
 
@@ -21,8 +20,9 @@ pub enum RateLimitError {
         /// The burst of the handle's rate.
         burst: u64,
     },
-    /// The call would have to wait, but [`LOCK_WAITERS`] calls are already waiting at this limiter.
-    #[error("not done: {LOCK_WAITERS} calls are already waiting at this rate limiter")]
+    /// The call would have to wait, but too many calls are already waiting. A limiter has 10,000 places, and
+    /// keeps the last 2,000 of them for keys that have fewer than 16 waiting calls.
+    #[error("not done: too many calls are already waiting at this rate limiter")]
     QueueFull,
     /// A general failure that any resource can report, such as a lost session. Use `is_not_done()` and
     /// `is_unknown()` to find out whether the call may have been charged.

@@ -132,8 +132,9 @@ impl DistributedRateLimiter {
     /// Like [`DistributedRateLimiter::acquire`], but waits only if the call's turn is expected within
     /// `limit`. Otherwise, the call is rejected immediately.
     ///
-    /// If the turn is late or the cluster is unreachable, the call is rejected one second after `limit`. With
-    /// a `limit` of zero, this method is the same as [`DistributedRateLimiter::try_acquire`].
+    /// If the turn is late or the cluster is unreachable, the call is rejected one second after `limit`. The
+    /// client then doesn't know the bucket, and suggests retrying after another second. With a `limit` of
+    /// zero, this method is the same as [`DistributedRateLimiter::try_acquire`].
     ///
     /// # Errors
     /// Fails for the same reasons as [`DistributedRateLimiter::acquire`].

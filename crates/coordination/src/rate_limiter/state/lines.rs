@@ -81,8 +81,11 @@ impl Lines {
     }
 
     pub(super) fn first(&self, key: Digest) -> Option<(Caller, Call)> {
-        let next = self.calls.range((key, Index::ZERO)..).next();
-        next.filter(|((found, _), _)| *found == key).map(|(_, first)| *first)
+        self.line(key).next()
+    }
+
+    pub(super) fn line(&self, key: Digest) -> impl Iterator<Item = (Caller, Call)> {
+        self.calls.range((key, Index::ZERO)..=(key, Index(u64::MAX))).map(|(_, waiting)| *waiting)
     }
 
     /// Returns one of a session's waiting calls.

@@ -1,4 +1,4 @@
-//! The replicated state of a rate limiter.
+//! The replicated state of a rate limiter (L34).
 //!
 //! A call is charged in the log entry that permits it, even if it had to wait. A waiting call that is
 //! canceled therefore costs nothing, and permits never have to be given back. One timer serves all lines and
@@ -28,6 +28,10 @@ use super::op::{
 const CALLS_PER_ENTRY: usize = 64;
 /// The maximum number of keys and call IDs that one log entry checks for expiry.
 const EXPIRIES_PER_ENTRY: usize = 256;
+/// From this number of waiting calls on, the remaining places are kept for keys that have fewer than
+/// [`SHORT_LINE`] calls, so that a flood for one key doesn't lock out the others.
+const CROWDED: usize = LOCK_WAITERS / 5 * 4;
+const SHORT_LINE: usize = 16;
 /// A waiting call is in up to four trees, so it counts as this many ordinary requests.
 const REQUESTS_PER_CALL: usize = 3;
 
@@ -124,6 +128,12 @@ impl RateLimiter {
         }
     }
 
+    fn has_place_for(&self, key: Digest) -> bool {
+        let waiting = self.lines.len();
+        waiting < CROWDED
+            || (waiting < LOCK_WAITERS && self.lines.line(key).take(SHORT_LINE).count() < SHORT_LINE)
+    }
+
     fn leave(&mut self, cx: &mut Context<'_>, caller: Caller) -> bool {
         let Some(key) = self.lines.leave(caller) else { return false };
         self.plan(key);
@@ -187,7 +197,7 @@ impl Apply<Acquire> for RateLimiter {
             Verdict::Granted(Ruling { is_permitted: true, standing: Standing { bucket, ..standing } })
         } else if needed_ms > wait_ms {
             Verdict::Granted(Ruling { is_permitted: false, standing })
-        } else if self.lines.len() >= LOCK_WAITERS {
+        } else if !self.has_place_for(call.key) {
             Verdict::Refused(Refusal::QueueFull)
         } else {
             self.lines.join(cx.index(), cx.caller(), call);

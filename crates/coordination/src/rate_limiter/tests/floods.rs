@@ -39,7 +39,7 @@ fn occasional_calls_for_an_empty_bucket_are_reads() {
     let permitted = || ["a", "b", "c"].map(|key| take(&limiter, key, 1).is_permitted());
     assert_eq!([permitted(), permitted()], [[true; 3], [false; 3]]);
     for _ in 0..5 {
-        loopback.advance(SECOND);
+        loopback.advance(2 * SECOND);
         let before = loopback.applied().0;
         assert_eq!(permitted(), [false; 3]);
         assert_eq!(loopback.applied().0, before.plus(1), "only the first read adds a time entry (Q5)");

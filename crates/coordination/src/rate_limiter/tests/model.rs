@@ -91,6 +91,7 @@ impl Model {
     }
 }
 
+// Rule: L34
 #[test]
 fn a_rate_limiter_does_what_its_model_does() {
     let weights = [("Acquire", 20), ("Leave", 3), ("Advance", 10), ("EndSession", 1)];

@@ -74,16 +74,19 @@ fn a_reset_serves_more_calls_than_fit_into_one_entry_and_a_deletion_fails_the_re
 }
 
 #[test]
-fn a_full_limiter_rejects_further_waiters_but_still_decides() {
+fn a_flood_of_waiters_leaves_places_for_other_keys_until_the_limiter_is_full() {
     let loopback = Loopback::new(crate::register(Registry::new()));
-    let client = Client::<RateLimiter>::open(&loopback, &());
-    let call = Call { key: Digest::of("a"), rate: Rate::per_hour(1), cost: 1, id: None };
-    let max = atomix_resource::limits::LOCK_WAITERS;
-    (0..=max).for_each(|_| _ = client.run(Acquire { call, wait_ms: u64::MAX }));
-    let limiter = open(&loopback, call.rate);
-    assert_eq!(ready(limiter.acquire("a", 1)), Err(RateLimitError::QueueFull));
-    assert_eq!(ready(limiter.acquire("b", 1)), Ok(()));
+    let (client, rate) = (Client::<RateLimiter>::open(&loopback, &()), Rate::per_hour(1));
+    let places = |key: u32| {
+        let call = Call { key: Digest::of(key.to_string()), rate, cost: 1, id: None };
+        let verdicts = (0..9_000).map(|_| client.run(Acquire { call, wait_ms: u64::MAX }));
+        verdicts.skip(1).take_while(|verdict| *verdict == Verdict::Waiting).count()
+    };
+    assert_eq!([places(0), places(1), (2..130).map(places).sum()], [8_000, 16, 1_984]);
+    let limiter = open(&loopback, rate);
+    assert_eq!(ready(limiter.acquire("new", 1)), Ok(()));
+    assert_eq!(ready(limiter.acquire("new", 1)), Err(RateLimitError::QueueFull));
     loopback.close(client.session());
     loopback.settle();
-    assert_eq!(inspect(&limiter), (2, 0));
+    assert_eq!(inspect(&limiter), (131, 0));
 }
