@@ -184,7 +184,7 @@ async fn rate_limiter(sessions: &Sessions) -> Played {
     limiter.reset("b").await?;
     drop(theirs.acquire("a", 1));
     forget((theirs.acquire("a", 2), limiter.acquire_for("a", 1, HOUR), theirs.try_acquire("a", 1).await?));
-    forget((limiter.peek("a", 1).await?, limiter.inspect().await?));
+    let _ = (limiter.peek("a", 1).await?, limiter.inspect().await?);
     Ok(())
 }
 

@@ -101,11 +101,7 @@ impl<'a> Turns<'a> {
                 tokio::try_join!(observer.run("latch wait", &latch), change("latch count-down", &latch))?;
                 Ok(())
             }
-            Kind::RateLimiter => {
-                let call = [path, item, "--rate", "2/h"];
-                change("rate-limiter acquire", &call).await?;
-                prints(observer, "rate-limiter acquire", &call, "0").await
-            }
+            Kind::RateLimiter => self.use_up(path, item).await,
             Kind::Barrier => {
                 let barrier = [path, "--parties", "2"];
                 tokio::try_join!(observer.run("barrier wait", &barrier), change("barrier wait", &barrier))?;
@@ -119,6 +115,13 @@ impl<'a> Turns<'a> {
             Kind::Http => self.rises(kind, http::share(&self.gateways.http, observer, path, turn).await?),
             Kind::Etcd => etcd::share(&self.gateways.etcd, turn).await,
         }
+    }
+
+    /// Checks that both clients take their permits from one bucket.
+    async fn use_up(&self, path: &str, key: &str) -> Result<()> {
+        let call = [path, key, "--rate", "2/h"];
+        prints(self.clients[0], "rate-limiter acquire", &call, "1").await?;
+        prints(self.clients[1], "rate-limiter acquire", &call, "0").await
     }
 
     /// Checks that the grant of one client keeps the other client out.
