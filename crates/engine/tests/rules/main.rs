@@ -23,6 +23,7 @@ mod expulsions;
 mod failed_disk;
 mod failover;
 mod follower_reads;
+mod frame_table;
 mod full_disk;
 mod handshake;
 mod history;
