@@ -45,6 +45,8 @@ pub enum Exit {
     DataDirectory = 6,
     /// Another running process is using this server's identity.
     DuplicateIdentity = 7,
+    /// A condition of a transaction wasn't met, so nothing was changed.
+    Unmet = 10,
     /// The command was interrupted by a signal.
     Interrupted = 130,
 }

@@ -14,10 +14,6 @@ use crate::client::{session, sizes};
 use crate::exit::{Exit, Failure, Result, changes, failure, note, try_write};
 use crate::output::durations::exact;
 
-/// The exit code for an unmet condition. It isn't an [`Exit`] variant, because adding one would change a
-/// released type.
-const UNMET: u8 = 10;
-
 /// The outcome of a transaction that either committed or had an unmet condition.
 pub(super) enum Outcome<'a> {
     Done(Report),
@@ -38,12 +34,12 @@ pub(crate) async fn run(args: Txn) -> Result<u8> {
             Ok(Exit::Ok as u8)
         }
         Outcome::Unmet(place) => {
-            // Ignore the result of the write, so that we still exit with `UNMET` if the pipe is closed.
+            // Ignore the result of the write, so that the exit code is the same if the pipe is closed.
             if args.json {
                 let _ = try_write(answer::unmet(place).as_bytes());
             }
             note(&format!("not done: {place} does not hold; nothing was changed"));
-            Ok(UNMET)
+            Ok(Exit::Unmet as u8)
         }
     }
 }
