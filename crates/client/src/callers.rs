@@ -11,7 +11,7 @@ use std::mem;
 use std::time::Duration;
 
 use atomix_protocol::LocalTime;
-use atomix_session::core::CompactOutput;
+use atomix_session::core::Output;
 
 /// If two batches are further apart than this, the driver stops yielding. Either the callers aren't coming
 /// back, or they take so long that yielding would delay requests by much more than it saves.
@@ -36,13 +36,13 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    pub(crate) fn of(outputs: &[CompactOutput], is_for_caller: bool) -> Self {
+    pub(crate) fn of(outputs: &[Output], is_for_caller: bool) -> Self {
         let mut batch = Batch { is_for_caller, completed: 0, sent: 0 };
         for output in outputs {
             match output {
-                CompactOutput::Completed(..) | CompactOutput::Answered(..) => batch.completed += 1,
-                CompactOutput::Send(..) => batch.sent += 1,
-                CompactOutput::Event { .. } | CompactOutput::Rare(_) => {}
+                Output::Completed(..) | Output::Answered(..) => batch.completed += 1,
+                Output::Send(..) => batch.sent += 1,
+                _ => {}
             }
         }
         batch

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use atomix_protocol::{Sequence, SessionId};
 use atomix_session::Completion;
-use atomix_session::core::CompactOutput;
+use atomix_session::core::Output;
 use parking_lot::Mutex;
 use tracing::field::Empty;
 use tracing::{Span, trace, trace_span};
@@ -48,12 +48,12 @@ impl Spans {
     }
 
     /// Closes the spans of the commands that `outputs` reports as completed.
-    pub(crate) fn complete(&self, outputs: &[CompactOutput]) {
+    pub(crate) fn complete(&self, outputs: &[Output]) {
         if self.0.lock().is_empty() {
             return;
         }
         for output in outputs {
-            let CompactOutput::Completed(sequence, result) = output else { continue };
+            let Output::Completed(sequence, result) = output else { continue };
             let Some(span) = self.0.lock().remove(sequence) else { continue };
             match result {
                 Ok(outcome) => trace!(target: TARGET, parent: &span, index = outcome.index.0, "completed"),

@@ -20,7 +20,7 @@ use tokio::sync::{Notify, oneshot, watch};
 
 use crate::client::ascending::Ascending;
 use crate::client::completion::Completion;
-use crate::client::core::{CompactOutput, Core, Input, Output};
+use crate::client::core::{Core, Input, Output};
 use crate::client::marks;
 use crate::client::outcome::{NotDone, Outcome, SessionError};
 use crate::client::session::{EventSink, Session, SessionEnd, SessionState, Subscription};
@@ -86,10 +86,10 @@ impl Inner {
 }
 
 /// Removes and returns the events at the front of `outputs` that were published by the log entry at `index`.
-fn take_events_at(index: Index, outputs: &mut vec::IntoIter<CompactOutput>) -> Vec<(InstanceId, Bytes)> {
+fn take_events_at(index: Index, outputs: &mut vec::IntoIter<Output>) -> Vec<(InstanceId, Bytes)> {
     let mut events = Vec::new();
-    while matches!(outputs.as_slice(), [CompactOutput::Event { index: of, .. }, ..] if *of == index)
-        && let Some(CompactOutput::Event { instance, body, .. }) = outputs.next()
+    while matches!(outputs.as_slice(), [Output::Event { index: of, .. }, ..] if *of == index)
+        && let Some(Output::Event { instance, body, .. }) = outputs.next()
     {
         events.push((instance, body));
     }
@@ -145,12 +145,6 @@ impl SharedCore {
     ///
     /// You must pass the returned outputs to [`SharedCore::complete`].
     pub fn turn(&self, next: &mut dyn FnMut() -> Option<Input>) -> Vec<Output> {
-        self.turn_compact(next).into_iter().map(Output::from).collect()
-    }
-
-    /// Like [`SharedCore::turn`], but returns the outputs in a form that is cheaper to move.
-    #[doc(hidden)]
-    pub fn turn_compact(&self, next: &mut dyn FnMut() -> Option<Input>) -> Vec<CompactOutput> {
         let mut inner = self.lock();
         // Read the clock before taking the inputs. Processing them may send a keep-alive, and the session's
         // validity is counted from this reading.
@@ -161,7 +155,7 @@ impl SharedCore {
         if inner.core.next_deadline().is_some_and(|deadline| deadline <= now) {
             inner.core.step(now, Input::Tick);
         }
-        inner.core.drain_compact(now)
+        inner.core.drain(now)
     }
 
     /// Completes the commands and queries in `outputs` and delivers the events to their sinks. Returns the
@@ -171,34 +165,26 @@ impl SharedCore {
     /// submit their next commands together, once the lock is released. Otherwise, the driver and the tasks
     /// would alternate, at the cost of a thread switch for each command.
     pub fn complete(&self, outputs: Vec<Output>) -> Vec<Output> {
-        let rest = self.complete_compact(outputs.into_iter().map(CompactOutput::from).collect());
-        rest.into_iter().map(Output::from).collect()
-    }
-
-    /// Like [`SharedCore::complete`], but for the outputs of [`SharedCore::turn_compact`].
-    #[doc(hidden)]
-    pub fn complete_compact(&self, outputs: Vec<CompactOutput>) -> Vec<CompactOutput> {
         // Dropping a sink may call the session, which takes the lock. Declaring this variable before the lock
         // guard ensures that the sinks are dropped after the lock is released.
         let mut panicked = Vec::new();
         let mut inner = self.lock();
-        let sends = outputs.iter().filter(|output| matches!(output, CompactOutput::Send(..))).count();
+        let sends = outputs.iter().filter(|output| matches!(output, Output::Send(..))).count();
         let mut rest = Vec::with_capacity(sends);
         let mut outputs = outputs.into_iter();
         while let Some(output) = outputs.next() {
             match output {
-                CompactOutput::Send(..) => rest.push(output),
-                CompactOutput::Completed(sequence, result) => {
+                Output::Completed(sequence, result) => {
                     if let Some(completer) = inner.commands.remove(sequence) {
                         let _ = completer.send(result);
                     }
                 }
-                CompactOutput::Answered(query, result) => {
+                Output::Answered(query, result) => {
                     if let Some(completer) = inner.queries.remove(query) {
                         let _ = completer.send(result);
                     }
                 }
-                CompactOutput::Event { instance, index, body } => {
+                Output::Event { instance, index, body } => {
                     let more = take_events_at(index, &mut outputs);
                     if more.is_empty() {
                         inner.deliver(instance, index, &body, &mut panicked);
@@ -210,22 +196,22 @@ impl SharedCore {
                         inner.deliver(instance, index, &body, &mut panicked);
                     }
                 }
-                CompactOutput::Rare(rare) => match *rare {
-                    // Publish the session's ID and state without holding the core's lock. A task may call the
-                    // session while it has borrowed the watch channel's value, which would otherwise deadlock.
-                    Output::Opened(session) => {
-                        drop(inner);
-                        self.opened.send_replace(Some(session));
-                        inner = self.lock();
-                    }
-                    Output::State(state) => {
-                        drop(inner);
-                        self.states.send_replace(state);
-                        inner = self.lock();
-                    }
-                    Output::Refused(why) => inner.last_failure = why,
-                    _ => rest.push(CompactOutput::Rare(rare)),
-                },
+                // Publish the session's ID and state without holding the core's lock. A task may call the
+                // session while it has borrowed the watch channel's value, which would otherwise deadlock.
+                Output::Opened(session) => {
+                    drop(inner);
+                    self.opened.send_replace(Some(session));
+                    inner = self.lock();
+                }
+                Output::State(state) => {
+                    drop(inner);
+                    self.states.send_replace(state);
+                    inner = self.lock();
+                }
+                Output::Refused(why) => inner.last_failure = why,
+                Output::Dial(..) | Output::Send(..) | Output::Close(_) | Output::Status(_) => {
+                    rest.push(output)
+                }
             }
         }
         rest

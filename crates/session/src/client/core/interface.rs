@@ -58,11 +58,9 @@ pub enum Input {
 }
 
 /// An instruction or notification from the core to its driver. The driver must handle outputs in order.
+///
+/// Every command and query produces two outputs, which are moved several times, so large variants are boxed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "the large status variant is rare, and boxing it would complicate pattern matching"
-)]
 pub enum Output {
     /// The driver should open a connection to the address, and report the result as [`Input::Dialed`] or
     /// [`Input::Closed`].
@@ -92,8 +90,10 @@ pub enum Output {
     /// The session's state changed.
     State(SessionState),
     /// The response to a status request arrived.
-    Status(Status),
+    Status(Box<Status>),
     /// A server rejected this client for the given reason. The driver should report the reason if no other
     /// server accepts the client.
     Refused(String),
 }
+
+const _: () = assert!(size_of::<Output>() <= 56, "box the large variant");

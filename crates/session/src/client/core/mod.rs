@@ -29,7 +29,6 @@ mod interface;
 mod introducing;
 mod keep_alive;
 mod link;
-mod outputs;
 mod queries;
 mod reach;
 mod relay;
@@ -59,8 +58,6 @@ pub use self::interface::{Input, Options, Output};
 use self::keep_alive::Contacts;
 use self::link::Link;
 #[doc(hidden)]
-pub use self::outputs::CompactOutput;
-use self::outputs::Outputs;
 use self::queries::{Queries, QueryRequest};
 use self::relay::SideLinks;
 use self::router::Router;
@@ -149,7 +146,7 @@ pub struct Core {
     /// The highest log index of any result or event that was passed to the driver. No older query result may
     /// be reported after it (Q2).
     delivered: Index,
-    outputs: Outputs,
+    outputs: Vec<Output>,
 }
 
 /// The schedule for resending commands on the current main connection, after the server reported a gap or
@@ -217,7 +214,7 @@ impl Core {
             seen: Index::ZERO,
             leadership: None,
             delivered: Index::ZERO,
-            outputs: Outputs::default(),
+            outputs: Vec::new(),
             options,
         };
         core.advance(now);
@@ -360,14 +357,9 @@ impl Core {
 
     /// Removes and returns the accumulated outputs, in order.
     pub fn drain(&mut self, now: LocalTime) -> Vec<Output> {
-        self.drain_compact(now).into_iter().map(Output::from).collect()
-    }
-
-    /// Like [`Core::drain`], but returns the outputs in a form that is cheaper to move.
-    pub(crate) fn drain_compact(&mut self, now: LocalTime) -> Vec<CompactOutput> {
         self.advance(now);
         self.acknowledge_events();
-        self.outputs.take()
+        std::mem::take(&mut self.outputs)
     }
 
     /// Returns the time by which the driver must call [`Core::step`] with [`Input::Tick`].

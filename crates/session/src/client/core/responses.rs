@@ -71,7 +71,7 @@ impl Core {
             (ClientResponse::Ended { session, reason }, _, _) => self.on_ended(session, reason),
             (ClientResponse::Status(status), _, _) => {
                 self.status_wanted = false;
-                self.outputs.push(Output::Status(*status));
+                self.outputs.push(Output::Status(status));
             }
             (ClientResponse::Refused { detail }, _, _) => {
                 self.last_redirect = None;

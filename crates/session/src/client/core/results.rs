@@ -6,7 +6,6 @@
 
 use atomix_protocol::{Index, LocalTime, Sequence};
 
-use super::outputs::Outputs;
 use super::window::{Ending, Stream};
 use super::{Core, Output};
 use crate::client::outcome::{NotDone, Outcome, SessionError};
@@ -163,7 +162,7 @@ impl Core {
     }
 }
 
-fn complete(outputs: &mut Outputs, delivered: &mut Index, (sequence, result): Ending) {
+fn complete(outputs: &mut Vec<Output>, delivered: &mut Index, (sequence, result): Ending) {
     if let Ok(outcome) = &result {
         *delivered = outcome.index.max(*delivered);
     }
