@@ -3,7 +3,6 @@
 //! A resource must be deterministic, so a context offers no system clock and no I/O. Its time and random
 //! numbers come from the log, and are the same on every server.
 
-use std::cell::Cell;
 use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
@@ -472,6 +471,14 @@ impl CommandContext<'_> {
         self.caller
     }
 
+    /// Returns the context that a query from the same caller would have, so that a command can reuse the
+    /// code of a query.
+    #[must_use]
+    pub fn query_context(&self) -> QueryContext {
+        let Caller { session, instance, .. } = self.caller;
+        QueryContext { index: self.index(), time: self.time(), session, instance, revision: self.revision() }
+    }
+
     /// Asks the clients that receive this command's events to acknowledge them immediately.
     ///
     /// To wait for those acknowledgments, the handle must send the command with
@@ -520,6 +527,8 @@ pub struct QueryContext {
     /// The instance through which the query was sent. An instance is the servers' record that a session
     /// opened the resource.
     pub instance: InstanceId,
+    /// The code revision that all servers had agreed on as of the last applied log entry.
+    pub revision: u16,
 }
 
 /// Accessors that match those of [`CommandContext`].
@@ -538,32 +547,8 @@ impl QueryContext {
 
     /// Returns the code revision that all servers had agreed on as of the last applied log entry. See
     /// [`Context::revision`] for how to use it.
-    ///
-    /// If a test builds a `QueryContext` and calls a query directly, this method returns `u16::MAX`, so the
-    /// newest behavior applies.
     #[must_use]
     pub fn revision(&self) -> u16 {
-        QUERY_REVISION.get()
+        self.revision
     }
-}
-
-thread_local! {
-    /// The code revision for queries that run on this thread. This can't be a field of [`QueryContext`],
-    /// because existing applications may construct that struct from its four public fields.
-    static QUERY_REVISION: Cell<u16> = const { Cell::new(u16::MAX) };
-}
-
-/// Runs `call` with `QueryContext::revision` returning `revision`. Commands need this too, because a command
-/// may construct a [`QueryContext`] to reuse a query's code.
-pub(crate) fn with_query_revision<T>(revision: u16, call: impl FnOnce() -> T) -> T {
-    struct Outer(u16);
-
-    impl Drop for Outer {
-        fn drop(&mut self) {
-            QUERY_REVISION.set(self.0);
-        }
-    }
-
-    let _outer = Outer(QUERY_REVISION.replace(revision));
-    call()
 }

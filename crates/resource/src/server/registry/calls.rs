@@ -11,7 +11,7 @@ use super::journal::{Command, Record, RecordedCall};
 use super::machine::{Machine, unshared};
 use super::state::State;
 use super::stopped::{CallOutcome, NOT_REPEATABLE, guarded, reason};
-use crate::state::context::{Context, Work, with_query_revision};
+use crate::state::context::{Context, Work};
 use crate::state::operation::Reply;
 use crate::state::recorder::Recorder;
 use crate::state::resource::is_user_defined;
@@ -172,7 +172,7 @@ impl State {
         let allows_oversize = entry.level(OVERSIZE) > 0;
         let recorder = Recorder::default();
         let own = OwnCall { revision, allows_oversize, recorder: &recorder };
-        match with_query_revision(revision, || guarded(|| self.call(entry, resource, Some(&own), change))) {
+        match guarded(|| self.call(entry, resource, Some(&own), change)) {
             Ok(Returned { result, .. })
                 if is_refused(&result) && entry.level(Feature::Rollback.name()) > 0 =>
             {

@@ -20,7 +20,7 @@ use super::machine::{AnyMachine, Machine, unshared};
 use super::stopped::{Notification, guarded};
 use crate::server::delegation::table::Delegations;
 use crate::server::revocation::Revocations;
-use crate::state::context::{Caller, CommandContext, Context, Work, with_query_revision};
+use crate::state::context::{Caller, CommandContext, Context, Work};
 use crate::state::fencing::TokenCheck;
 use crate::state::garbage::Garbage;
 use crate::state::operation::Reply;
@@ -151,7 +151,7 @@ impl Record {
             garbage: &mut Garbage::default(),
             checked: None,
         };
-        with_query_revision(self.revision, || self.call.repeat(machine, context)) && recorder.is_at_end()
+        self.call.repeat(machine, context) && recorder.is_at_end()
     }
 }
 

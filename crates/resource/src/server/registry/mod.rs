@@ -53,7 +53,7 @@ use self::stand_in::EntryPoint;
 use self::state::{Instance, Slot, State};
 use self::stopped::{CallOutcome, guarded};
 use crate::server::transaction::support::Support;
-use crate::state::context::{Caller, QueryContext, with_query_revision};
+use crate::state::context::{Caller, QueryContext};
 use crate::state::fencing::TokenCheck;
 use crate::state::operation::Reply;
 use crate::state::resource::{Deletion, Resource, is_user_defined};
@@ -290,13 +290,15 @@ impl Registry {
             return Reply::stopped(&stopped.reason);
         }
         self.state.last_call.note_at(index, slot, EntryPoint::Query(number));
-        let answer = || slot.machine.query(&QueryContext { index, time, session, instance }, number, body);
+        let answer = |revision| {
+            slot.machine.query(&QueryContext { index, time, session, instance, revision }, number, body)
+        };
         if !is_user_defined(slot.kind) {
-            return answer();
+            return answer(1);
         }
         let revision = slot.agreed_revision(index, |name| cx.level(name));
         // A query can't change the state, so a panic fails the query without stopping the resource.
-        with_query_revision(revision, || guarded(answer))
+        guarded(|| answer(revision))
             .unwrap_or_else(|message| Reply::stopped(&format!("{QUERY_PANICKED}{message}")))
     }
 

@@ -156,8 +156,7 @@ impl Purse {
 
     #[command(2)]
     fn revision_of_a_query(&mut self, cx: &mut CommandContext<'_>) -> u16 {
-        let Caller { session, instance, .. } = cx.caller();
-        QueryContext { index: cx.index(), time: cx.time(), session, instance }.revision()
+        cx.query_context().revision()
     }
 }
 

@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use atomix_resource::prelude::*;
-use atomix_resource::{Index, InstanceId, Resource, StateMachine};
+use atomix_resource::{Resource, StateMachine};
 use atomix_session::table::{Limits, Table};
 use atomix_testkit::loopback::{Loopback, check_upgrade, ready};
 
@@ -101,14 +101,6 @@ fn m10_each_kind_of_call_gets_the_agreed_revision() {
     assert_eq!((before, use_all(&cluster)), (1, 1_111));
     cluster.snapshot_and_restore(registry::<guarded::Turnstile>());
     assert_eq!(use_all(&cluster), 1_222);
-
-    let built = QueryContext {
-        index: Index(1),
-        time: ClusterTime(0),
-        session: SessionId(1),
-        instance: InstanceId(1),
-    };
-    assert_eq!(built.revision(), u16::MAX);
 }
 
 #[test]

@@ -116,6 +116,8 @@ impl Snapshots {
                 time: snapshot.time,
                 session: cx.session,
                 instance: operation.instance,
+                // A snapshot holds only built-in types, which have no revisions.
+                revision: 1,
             };
             match results.spend(slot.machine.query(&then, operation.number, body).into_bytes()) {
                 Ok(reply) => replies.push(Some(reply)),
