@@ -78,9 +78,10 @@ pub fn take_from_bytes<T: DeserializeOwned>(bytes: &Bytes) -> Result<(T, Bytes),
     take_after_prefix(0, bytes)
 }
 
-/// Like [`take_from_bytes`], but ignores the first `skipped` bytes.
+/// Like [`take_from_bytes`], but ignores the first `skipped` bytes, which must exist.
+#[doc(hidden)]
 #[inline]
-pub(crate) fn take_after_prefix<T: DeserializeOwned>(
+pub fn take_after_prefix<T: DeserializeOwned>(
     skipped: usize,
     bytes: &Bytes,
 ) -> Result<(T, Bytes), DecodeError> {

@@ -8,14 +8,14 @@
 //! requests carry a [mark](marks). The engine's memory quota also has to distinguish those commands from real
 //! open requests.
 
-use atomix_protocol::envelope::{DeleteResource, Envelope, OpenResource, Operation};
+use atomix_protocol::envelope::{DeleteResource, OpenResource, Operation};
 use atomix_protocol::feature::Feature;
 use atomix_protocol::overview::{ListParticipants, ListSessions};
 use atomix_protocol::question::{Delivered, FindKind, List};
 use atomix_protocol::sizes::ListSizes;
 use atomix_protocol::stop::Resume;
-use atomix_protocol::tags;
 use atomix_protocol::trouble::FindTroubles;
+use atomix_protocol::{codec, tags};
 use bytes::Bytes;
 
 use super::marks;
@@ -83,41 +83,40 @@ pub(crate) enum Query {
 impl Request {
     #[inline]
     pub(crate) fn decode(bytes: &Bytes) -> Request {
-        match Envelope::decode(bytes) {
-            Ok(Envelope::Operation(operation, body)) => {
+        let Some((&tag, rest)) = bytes.split_first() else { return Request::Malformed };
+        let query = |query: Option<Query>| query.map(Request::Query);
+        let request = match tag {
+            tags::OPERATION => codec::take_after_prefix(1, bytes).ok().map(|(operation, body)| {
                 Request::Operation { operation, body, is_marked: marks::is_marked_operation(bytes) }
-            }
-            Ok(Envelope::Open(open)) => match Feature::named(&open.kind) {
-                Some(Feature::Fencing) => Request::AnnounceFencing(open),
-                Some(Feature::Unwritten) => Request::AnnounceRemovals(open),
-                Some(Feature::Revocations) => Request::Order(open),
-                Some(Feature::Transactions) => Request::Commit(open),
-                Some(Feature::IdempotencyKeys) => Request::Keyed(open),
-                _ => Request::Open { is_marked: marks::is_marked_opening(bytes, &open), open },
-            },
-            Ok(Envelope::Delete(delete)) => Request::Delete(delete),
-            Ok(Envelope::Exists(path)) => Request::Query(Query::Exists(path)),
-            Err(_) => Request::decode_by_tag(bytes).unwrap_or(Request::Malformed),
-        }
+            }),
+            tags::OPEN => codec::from_bytes(rest).ok().map(|open| Request::of_opening(open, bytes)),
+            tags::DELETE => codec::from_bytes(rest).ok().map(Request::Delete),
+            tags::RESUME => Resume::decode(bytes).map(Request::Resume),
+            tags::DELEGATION => Command::decode(bytes).map(Box::new).map(Request::Delegation),
+            tags::EXISTS => query(codec::from_bytes(rest).ok().map(Query::Exists)),
+            tags::LIST => query(List::decode(bytes).map(Query::List)),
+            tags::READING => query(Reading::decode(bytes).map(Query::Reading)),
+            tags::TRANSACTION_SUPPORT => query(SupportQuery::decode(bytes).map(Query::Support)),
+            tags::PROGRESS => query(Progress::decode(bytes).map(Query::Progress)),
+            tags::LIST_SIZES => query(ListSizes::decode(bytes).map(Query::Sizes)),
+            tags::FIND_TROUBLES => query(FindTroubles::decode(bytes).map(Query::Troubles)),
+            tags::DELIVERED => query(Delivered::decode(bytes).map(|_| Query::Delivered)),
+            tags::FIND_KIND => query(FindKind::decode(bytes).map(|_| Query::Kind)),
+            tags::LIST_SESSIONS => query(ListSessions::decode(bytes).map(|_| Query::Sessions)),
+            tags::LIST_PARTICIPANTS => query(ListParticipants::decode(bytes).map(Query::Participants)),
+            _ => None,
+        };
+        request.unwrap_or(Request::Malformed)
     }
 
-    /// Decodes the request types that have no variant in [`Envelope`].
-    fn decode_by_tag(bytes: &Bytes) -> Option<Request> {
-        let query = match *bytes.first()? {
-            tags::RESUME => return Resume::decode(bytes).map(Request::Resume),
-            tags::DELEGATION => return Command::decode(bytes).map(Box::new).map(Request::Delegation),
-            tags::LIST => Query::List(List::decode(bytes)?),
-            tags::READING => Query::Reading(Reading::decode(bytes)?),
-            tags::TRANSACTION_SUPPORT => Query::Support(SupportQuery::decode(bytes)?),
-            tags::PROGRESS => Query::Progress(Progress::decode(bytes)?),
-            tags::LIST_SIZES => Query::Sizes(ListSizes::decode(bytes)?),
-            tags::FIND_TROUBLES => Query::Troubles(FindTroubles::decode(bytes)?),
-            tags::DELIVERED => Delivered::decode(bytes).map(|_| Query::Delivered)?,
-            tags::FIND_KIND => FindKind::decode(bytes).map(|_| Query::Kind)?,
-            tags::LIST_SESSIONS => ListSessions::decode(bytes).map(|_| Query::Sessions)?,
-            tags::LIST_PARTICIPANTS => Query::Participants(ListParticipants::decode(bytes)?),
-            _ => return None,
-        };
-        Some(Request::Query(query))
+    fn of_opening(open: OpenResource, bytes: &Bytes) -> Request {
+        match Feature::named(&open.kind) {
+            Some(Feature::Fencing) => Request::AnnounceFencing(open),
+            Some(Feature::Unwritten) => Request::AnnounceRemovals(open),
+            Some(Feature::Revocations) => Request::Order(open),
+            Some(Feature::Transactions) => Request::Commit(open),
+            Some(Feature::IdempotencyKeys) => Request::Keyed(open),
+            _ => Request::Open { is_marked: marks::is_marked_opening(bytes, &open), open },
+        }
     }
 }
