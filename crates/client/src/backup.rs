@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_protocol::client::{BackupAnswer, BackupRequest, ClientRequest, ClientResponse};
+use atomix_protocol::codec::Frame;
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::status::Status;
-use atomix_protocol::{Address, ClusterId, Index, MemberKind, backup_report};
+use atomix_protocol::{Address, ClusterId, Index, MemberKind};
 use atomix_transport::Transport;
 use bytes::Bytes;
 use tokio::time::{self, Instant, sleep};
@@ -125,7 +126,8 @@ impl Request for Report {
     type Outcome = ();
 
     async fn send(&self, rpc: &mut RpcConnection) -> Result<Answer<()>, Failure> {
-        rpc.ask_leader(backup_report::frame(), |frame| backup_report::is_frame(frame).then_some(())).await
+        let pick = |frame| matches!(frame, Frame::Request(ClientRequest::BackupReport)).then_some(());
+        rpc.ask_leader(ClientRequest::BackupReport, pick).await
     }
 }
 

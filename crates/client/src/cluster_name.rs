@@ -8,7 +8,7 @@ use std::sync::Arc;
 use atomix_protocol::codec::Frame;
 use atomix_protocol::nameplate::Nameplate;
 use atomix_protocol::text::brief;
-use atomix_protocol::too_old;
+use atomix_protocol::{GroupId, too_old};
 use atomix_transport::{Connection, Transport, TransportError};
 
 use crate::connector::Connector;
@@ -45,26 +45,26 @@ impl Connector for WithName {
     async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
         let ExpectedName { name, accepts_unnamed } = &self.expected;
         let mut connection = self.inner.connect(address).await?;
-        connection.sender.send(&mut vec![Nameplate::default().encode()]).await?;
+        let request = Frame::Nameplate(Nameplate::default()).encode(GroupId::DEFAULT);
+        connection.sender.send(&mut vec![request]).await?;
         let mut answer = Vec::new();
         let received = connection.receiver.receive(&mut answer).await;
-        let reason = match answer.first().and_then(Nameplate::decode).map(|plate| plate.name) {
-            Some(Some(theirs)) if theirs == *name => return Ok(connection),
-            Some(Some(theirs)) => {
-                format!("its cluster is named `{theirs}`, not `{name}`: correct the address or the name")
-            }
-            Some(None) if *accepts_unnamed => return Ok(connection),
-            Some(None) => {
-                format!(
+        let reason = match (received, answer.first().map(Frame::decode_first)) {
+            (_, Some(Ok(Frame::Nameplate(plate)))) => match plate.name {
+                Some(theirs) if theirs == *name => return Ok(connection),
+                Some(theirs) => {
+                    format!("its cluster is named `{theirs}`, not `{name}`: correct the address or the name")
+                }
+                None if *accepts_unnamed => return Ok(connection),
+                None => format!(
                     "the server's cluster has no name; correct the address, or first set the servers' \
                      cluster name to `{name}`"
-                )
-            }
-            None => match (received?, answer.first().map(Frame::decode)) {
-                (_, Some(Ok(Frame::Refusal(refusal)))) => brief(refusal.detail),
-                (_, Some(_)) => "the server didn't report its cluster name".into(),
-                (_, None) => too_old::silent_server(),
+                ),
             },
+            (Err(error), _) => return Err(error),
+            (_, Some(Ok(Frame::Refusal(refusal)))) => brief(refusal.detail),
+            (_, Some(_)) => "the server didn't report its cluster name".into(),
+            (_, None) => too_old::silent_server(),
         };
         Err(TransportError::Unreachable { address: address.into(), reason })
     }

@@ -6,7 +6,7 @@ use std::pin::Pin;
 
 use atomix_protocol::codec::Frame;
 use atomix_protocol::nameplate::Nameplate;
-use atomix_protocol::{Incarnation, too_old};
+use atomix_protocol::{GroupId, Incarnation, too_old};
 use atomix_transport::{Connection, FrameReceiver, FrameSender, Transport, TransportError};
 use bytes::Bytes;
 
@@ -35,7 +35,7 @@ pub(crate) async fn connect(
         // The first frame is normally the nameplate, which contains the server's cluster name. A server sends
         // it only once, so it is missing if an inner transport already read it. In that case, the inner
         // transport also checked the name.
-        if let Some(plate) = frames.first().and_then(Nameplate::decode) {
+        if let Some(Ok(Frame::Nameplate(plate))) = frames.first().map(Frame::decode_first) {
             frames.remove(0);
             if frames.is_empty() {
                 receiver.receive(&mut frames).await?;
@@ -69,8 +69,8 @@ impl FrameSender for Sender {
         if !std::mem::replace(&mut self.has_asked, true) {
             // An outer transport may also have asked for the cluster name. Remove its request, so that we
             // send exactly one.
-            frames.retain(|frame| Nameplate::decode(frame).is_none());
-            frames.insert(0, Nameplate::default().encode());
+            frames.retain(|frame| !matches!(Frame::decode_first(frame), Ok(Frame::Nameplate(_))));
+            frames.insert(0, Frame::Nameplate(Nameplate::default()).encode(GroupId::DEFAULT));
         }
         self.inner.send(frames)
     }

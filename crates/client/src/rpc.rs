@@ -11,8 +11,7 @@ use atomix_protocol::access::Denial;
 use atomix_protocol::client::{ClientRequest, ClientResponse};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::Hello;
-use atomix_protocol::relay::{self, Destination, RelayFrame};
-use atomix_protocol::setup::Setup;
+use atomix_protocol::relay::{self, Destination};
 use atomix_protocol::text::brief;
 use atomix_protocol::{Address, BootNonce, GroupId, limits, too_old};
 use atomix_transport::{Connection, Transport, TransportError};
@@ -144,16 +143,14 @@ impl RpcConnection {
     /// Asks the server, which must offer relays, to relay this connection. The caller must then exchange
     /// handshakes with the destination.
     pub(crate) async fn relay(&mut self, to: Destination) -> Result<(), Failure> {
-        self.send_bytes(RelayFrame::Request(to).encode()).await?;
+        self.send(&Frame::Request(ClientRequest::Relay(to))).await?;
         loop {
-            let bytes = self.next_bytes().await?;
-            if RelayFrame::decode(&bytes) == Some(RelayFrame::Granted) {
-                return Ok(());
+            match self.receive().await? {
+                Frame::Response(ClientResponse::RelayGranted) => return Ok(()),
+                Frame::Refusal(refusal) => return Err(Failure::Refused(brief(refusal.detail))),
+                Frame::Response(ClientResponse::Denied(denial)) => return Err(Failure::Denied(denial)),
+                _ => {}
             }
-            if let Ok(Frame::Refusal(refusal)) = Frame::decode(&bytes) {
-                return Err(Failure::Refused(brief(refusal.detail)));
-            }
-            self.decode(&bytes)?;
         }
     }
 
@@ -189,45 +186,28 @@ impl RpcConnection {
         }
     }
 
-    /// Requests the server's version and settings.
-    pub(crate) async fn ask_setup(&mut self) -> Result<Setup, Failure> {
-        self.connection.sender.send(&mut vec![Setup::request()]).await.map_err(|error| error.to_string())?;
-        loop {
-            let bytes = self.next_bytes().await?;
-            if let Some(setup) = Setup::decode(&bytes) {
-                return Ok(setup);
-            }
-            self.decode(&bytes)?;
-        }
-    }
-
-    /// Sends an encoded request for which [`ClientRequest`] has no variant. Waits for a response that
-    /// `decode` recognizes, or for the server to report that it isn't the leader.
+    /// Sends a request, and waits for a frame that `pick` accepts or for the server to report that it isn't
+    /// the leader.
     pub(crate) async fn ask_leader<T>(
         &mut self,
-        request: Bytes,
-        decode: fn(&Bytes) -> Option<T>,
+        request: ClientRequest,
+        pick: fn(Frame) -> Option<T>,
     ) -> Result<Answer<T>, Failure> {
-        self.send_bytes(request).await?;
+        self.send(&Frame::Request(request)).await?;
         loop {
-            let bytes = self.next_bytes().await?;
-            if let Some(answer) = decode(&bytes) {
-                return Ok(Answer::Outcome(answer));
-            }
-            if let Frame::Response(ClientResponse::NotLeader { leader, .. }) = self.decode(&bytes)? {
+            let frame = self.next().await?;
+            if let Frame::Response(ClientResponse::NotLeader { leader, .. }) = frame {
                 return Ok(Answer::NotLeader(leader));
+            }
+            if let Some(answer) = pick(frame) {
+                return Ok(Answer::Outcome(answer));
             }
         }
     }
 
+    /// Returns the next frame, or an error if it is a connection rejection or an access denial.
     async fn next(&mut self) -> Result<Frame, Failure> {
-        let bytes = self.next_bytes().await?;
-        self.decode(&bytes)
-    }
-
-    /// Decodes a frame, and returns an error if it is a connection rejection or an access denial.
-    fn decode(&self, bytes: &Bytes) -> Result<Frame, Failure> {
-        match Frame::decode(bytes).map_err(|error| self.unreadable(&error.to_string()))? {
+        match self.receive().await? {
             Frame::Refusal(refusal) => {
                 Err(format!("the server refused the connection: {}", refusal.detail).into())
             }
@@ -236,10 +216,10 @@ impl RpcConnection {
         }
     }
 
-    async fn next_bytes(&mut self) -> Result<Bytes, Failure> {
+    async fn receive(&mut self) -> Result<Frame, Failure> {
         loop {
             if let Some(bytes) = self.received.pop_front() {
-                return Ok(bytes);
+                return Frame::decode(&bytes).map_err(|error| self.unreadable(&error.to_string()).into());
             }
             let mut frames = Vec::new();
             let goes_on = match self.connection.receiver.receive(&mut frames).await {
@@ -266,10 +246,7 @@ impl RpcConnection {
     }
 
     async fn send(&mut self, frame: &Frame) -> Result<(), String> {
-        self.send_bytes(frame.encode(GroupId::DEFAULT)).await
-    }
-
-    async fn send_bytes(&mut self, frame: Bytes) -> Result<(), String> {
+        let frame = frame.encode(GroupId::DEFAULT);
         self.connection.sender.send(&mut vec![frame]).await.map_err(|error| error.to_string())
     }
 }

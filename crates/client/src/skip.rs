@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_protocol::{Address, ClusterId, Index, skip};
+use atomix_protocol::client::ClientRequest;
+use atomix_protocol::codec::Frame;
+use atomix_protocol::{Address, ClusterId, Index};
 use atomix_transport::Transport;
 
 use crate::ClientError;
@@ -35,6 +37,10 @@ impl Request for SkipPast {
     type Outcome = bool;
 
     async fn send(&self, rpc: &mut RpcConnection) -> Result<Answer<bool>, Failure> {
-        rpc.ask_leader(skip::frame(self.0), |frame| skip::decode(frame).map(|past| past > Index::ZERO)).await
+        let pick = |frame| match frame {
+            Frame::Request(ClientRequest::Skip(past)) => Some(past > Index::ZERO),
+            _ => None,
+        };
+        rpc.ask_leader(ClientRequest::Skip(self.0), pick).await
     }
 }

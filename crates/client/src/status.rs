@@ -202,7 +202,11 @@ impl StatusLink {
     }
 
     async fn ask_setup(&mut self) -> Result<Option<Setup>, Failure> {
-        self.rpc.ask_setup().await.map(Some)
+        let pick = |response| match response {
+            ClientResponse::Setup(setup) => Some(*setup),
+            _ => None,
+        };
+        self.rpc.ask(ClientRequest::Setup, pick).await.map(Some)
     }
 }
 

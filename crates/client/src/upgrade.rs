@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use atomix_protocol::Address;
+use atomix_protocol::client::{ClientRequest, ClientResponse};
+use atomix_protocol::codec::Frame;
 use atomix_protocol::upgrade::{UpgradeAction, UpgradeStatus};
 use atomix_transport::Transport;
 
@@ -55,6 +57,10 @@ impl Request for UpgradeRequest<'_> {
             return Ok(Answer::NotLeader(leader.map(|leader| leader.client_address)));
         }
         self.is_sent.store(true, Ordering::Relaxed);
-        rpc.ask_leader(self.action.encode(), UpgradeStatus::decode).await
+        let pick = |frame| match frame {
+            Frame::Response(ClientResponse::Upgrade(status)) => Some(*status),
+            _ => None,
+        };
+        rpc.ask_leader(ClientRequest::Upgrade(self.action), pick).await
     }
 }

@@ -8,7 +8,6 @@ use atomix_client::{Client, ClientError, status, with_relays};
 use atomix_protocol::client::ClientResponse;
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Hello, OLDEST_LEVEL, Role};
-use atomix_protocol::nameplate::Nameplate;
 use atomix_protocol::{Address, ClusterId, GroupId};
 use atomix_transport::{Listener, MemoryNetwork, Transport};
 
@@ -68,9 +67,9 @@ async fn server_of_level(feature_level: u32) -> MemoryNetwork {
                         Ok(Frame::Hello(hello)) => {
                             Frame::Hello(Hello { feature_level, role: Role::Server, ..hello })
                         }
+                        Ok(Frame::Nameplate(_)) if feature_level >= 7 => continue,
+                        Ok(Frame::Nameplate(_)) | Err(_) => break 'open,
                         Ok(_) => Frame::Response(ClientResponse::Status(Box::default())),
-                        Err(_) if feature_level >= 7 && Nameplate::decode(&frame).is_some() => continue,
-                        Err(_) => break 'open,
                     };
                     _ = connection.sender.send(&mut vec![answer.encode(GroupId::DEFAULT)]).await;
                 }

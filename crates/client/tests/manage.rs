@@ -9,7 +9,6 @@ use atomix_protocol::change::{Change, ChangeRefused, TransferRefused};
 use atomix_protocol::client::{ClientRequest, ClientResponse, Manage, ManageAction, ManageOutcome, Managed};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::Hello;
-use atomix_protocol::nameplate::Nameplate;
 use atomix_protocol::{Address, ClusterId, Configuration, GroupId, Index, ServerId, Term};
 use atomix_transport::{Connection, MemoryNetwork, Transport};
 use tokio::sync::mpsc;
@@ -65,8 +64,9 @@ async fn serve(
 ) -> Option<Connection> {
     let mut frames = Vec::new();
     while connection.receiver.receive(&mut frames).await.is_ok_and(|more| more) {
-        for frame in frames.drain(..).filter(|frame| Nameplate::decode(frame).is_none()) {
+        for frame in frames.drain(..) {
             let answer = match Frame::decode(&frame).expect("clients speak the protocol") {
+                Frame::Nameplate(_) => continue,
                 Frame::Hello(_) if matches!(script, Script::Hangs(Up::BeforeHello)) => return None,
                 Frame::Hello(hello) => Frame::Hello(Hello { cluster: Some(ClusterId(1)), ..hello }),
                 Frame::Request(ClientRequest::Manage(Manage { ticket, action })) => {

@@ -1,12 +1,8 @@
 //! The frame in which a voter tells the leader whether it can reach a member at a new address (I8).
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::codec;
-use crate::ids::{BootNonce, GroupId};
-use crate::kinds::ADDRESS_REPORT;
-use crate::{Address, ServerId};
+use crate::ids::{Address, BootNonce, ServerId};
 
 /// The result of trying to reach a member at an address. The order of the variants is part of the wire
 /// format.
@@ -39,45 +35,4 @@ pub struct AddressReport {
     /// Whether the voter is currently connected to that process at the address that the cluster configuration
     /// lists for it.
     pub uses_recorded_address: bool,
-}
-
-impl AddressReport {
-    /// Encodes the frame.
-    #[must_use]
-    pub fn encode(&self) -> Bytes {
-        codec::frame(ADDRESS_REPORT, GroupId::DEFAULT, self, &[])
-    }
-
-    /// Decodes a frame, or returns `None` if it is malformed or has a different type. Any fields that a newer
-    /// version appends are ignored.
-    #[must_use]
-    pub fn decode(frame: &Bytes) -> Option<Self> {
-        codec::later_frame(ADDRESS_REPORT, frame).map(|(report, _)| report)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn golden_bytes_of_an_address_report() {
-        use Reach::{Confirmed, OtherServer, Pending, Unreachable, WrongCertificate};
-        for (byte, reach) in (0..).zip([Pending, Confirmed, Unreachable, OtherServer, WrongCertificate]) {
-            let report = AddressReport {
-                server: ServerId(2),
-                process: BootNonce(7),
-                address: Address::new("a"),
-                reach,
-                uses_recorded_address: true,
-            };
-            let bytes = report.encode();
-            assert_eq!(bytes[..], [83, 0, 0, 0, 0, 6, 0, 0, 0, 2, 7, 1, b'a', byte, 1]);
-            assert!(codec::Frame::decode(&bytes).is_err());
-            assert_eq!(AddressReport::decode(&bytes), Some(report));
-            for end in 0..bytes.len() {
-                assert_eq!(AddressReport::decode(&bytes.slice(..end)), None);
-            }
-        }
-    }
 }

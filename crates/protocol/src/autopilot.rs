@@ -9,9 +9,10 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::codec::{self, FrameBuffer};
 use crate::ids::{Address, GroupId, ServerId};
 use crate::kinds::AUTOPILOT;
-use crate::{codec, limits};
+use crate::limits;
 
 /// The maximum length of a zone name, in bytes.
 pub const ZONE_BYTES: usize = 128;
@@ -59,24 +60,6 @@ pub struct Disks {
     pub allows_mixed: Option<bool>,
 }
 
-impl Disks {
-    /// Encodes a [`Message::Profile`] frame with this disk information appended.
-    #[must_use]
-    pub fn encode_behind(&self, profile: Profile) -> Bytes {
-        let setting = self.allows_mixed.map(u8::from);
-        codec::frame(AUTOPILOT, GroupId::DEFAULT, &(Message::Profile(profile), self), &[setting.as_slice()])
-    }
-
-    /// Decodes the disk information that follows a profile. Returns `None` if the frame has none, or if it
-    /// lists too many members.
-    #[must_use]
-    pub fn decode(frame: &Bytes) -> Option<Self> {
-        let ((message, mut disks), rest): ((Message, Disks), _) = codec::later_frame(AUTOPILOT, frame)?;
-        disks.allows_mixed = rest.first().map(|setting| *setting != 0);
-        (matches!(message, Message::Profile(_)) && disks.lasting.len() <= limits::MEMBERS).then_some(disks)
-    }
-}
-
 /// The response that a server without any data sends to a `Discover` request. Such servers use these
 /// responses to decide whether to form a new cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,7 +94,7 @@ pub enum Message {
     /// The sender's profile. A member sends it right after the handshake on each connection that it opens to
     /// another member, and a joining server sends it before each join request. A server that is shutting down
     /// resends it at every heartbeat.
-    Profile(Profile),
+    Profile(Profile, #[serde(skip)] Option<Disks>),
     /// The leader tells a server that is shutting down that it may exit now, because waiting longer wouldn't
     /// help the cluster.
     Release,
@@ -128,24 +111,24 @@ pub enum Message {
 }
 
 impl Message {
-    /// Encodes the frame.
-    #[must_use]
-    pub fn encode(&self) -> Bytes {
-        codec::frame(AUTOPILOT, GroupId::DEFAULT, self, &[])
+    pub(crate) fn encode_in(&self, out: &mut FrameBuffer, group: GroupId) -> Bytes {
+        let Message::Profile(_, Some(disks)) = self else { return out.frame(AUTOPILOT, group, self, &[]) };
+        out.frame(AUTOPILOT, group, &(self, disks), &[disks.allows_mixed.map(u8::from).as_slice()])
     }
 
-    /// Decodes a frame, or returns `None` if it has a different type or exceeds a limit. Any fields that a
-    /// newer version appends are ignored.
-    #[must_use]
-    pub fn decode(frame: &Bytes) -> Option<Self> {
-        let (message, _): (Message, _) = codec::later_frame(AUTOPILOT, frame)?;
-        message.is_within_limits().then_some(message)
+    /// Reads the disk information that follows a profile in the `rest` of the header and in the `tail`. It is
+    /// ignored if it lists too many members.
+    pub(crate) fn with_disks(self, rest: &Bytes, tail: &[u8]) -> Self {
+        let Message::Profile(profile, _) = self else { return self };
+        let allows_mixed = tail.first().map(|setting| *setting != 0);
+        let disks = codec::take_from_bytes(rest).ok().map(|(disks, _)| Disks { allows_mixed, ..disks });
+        Message::Profile(profile, disks.filter(|disks| disks.lasting.len() <= limits::MEMBERS))
     }
 
-    fn is_within_limits(&self) -> bool {
+    pub(crate) fn is_within_limits(&self) -> bool {
         let is_count = |voters: u8| (1..=limits::VOTERS).contains(&voters.into());
         match self {
-            Message::Profile(profile) => is_count(profile.voters) && profile.zone.len() <= ZONE_BYTES,
+            Message::Profile(profile, _) => is_count(profile.voters) && profile.zone.len() <= ZONE_BYTES,
             Message::Release | Message::ListIsFull(_) | Message::AllPersistent => true,
             Message::Discover(address) => !address.is_too_long(),
             Message::Discovered(Discovery { address, voters, known, .. }) => {
@@ -159,50 +142,26 @@ impl Message {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codec::Frame;
+    use crate::server_message::ServerMessage;
 
-    #[test]
-    fn golden_bytes() {
-        let profile = Profile { voters: 3, zone: "z".into(), intent: Intent::Leave };
-        let known = alloc::vec![Address::new("b")];
-        let discovery = Discovery { address: Address::new("a"), voters: 5, expects_cluster: true, known };
-        let cases: [(Message, &[u8]); 6] = [
-            (Message::Profile(profile), b"\x00\x03\x01z\x02"),
-            (Message::Release, b"\x01"),
-            (Message::Discover(Address::new("a")), b"\x02\x01a"),
-            (Message::Discovered(discovery), b"\x03\x01a\x05\x01\x01\x01b"),
-            (Message::ListIsFull(ServerId(7)), b"\x04\x07"),
-            (Message::AllPersistent, b"\x05"),
-        ];
-        for (message, header) in cases {
-            let frame = message.encode();
-            assert_eq!((frame[0], &frame[codec::FIXED..]), (76, header));
-            assert!(codec::Frame::decode(&frame).is_err());
-            assert_eq!(Message::decode(&frame), Some(message));
-        }
+    fn frame(profile: Profile, disks: Option<Disks>) -> Frame {
+        Frame::Server(ServerMessage::Autopilot(Message::Profile(profile, disks)))
     }
 
     #[test]
-    fn disks_follow_a_profile_that_earlier_releases_still_read() {
+    fn a_list_of_too_many_disks_is_ignored() {
         let profile = Profile { voters: 3, zone: "z".into(), intent: Intent::Stay };
-        let disks = Disks { is_ephemeral: true, lasting: alloc::vec![ServerId(7)], allows_mixed: None };
-        let frame = disks.encode_behind(profile.clone());
-        assert_eq!(frame[codec::FIXED..], *b"\x00\x03\x01z\x00\x01\x01\x07");
-        assert_eq!(Disks::decode(&frame).as_ref(), Some(&disks));
-        let disks = Disks { allows_mixed: Some(false), ..disks };
-        let frame = disks.encode_behind(profile.clone());
-        assert_eq!(frame[codec::FIXED..], *b"\x00\x03\x01z\x00\x01\x01\x07\x00");
-        assert_eq!(Disks::decode(&frame).as_ref(), Some(&disks));
-        assert_eq!(Message::decode(&frame), Some(Message::Profile(profile.clone())));
-        let long = Disks { lasting: alloc::vec![ServerId(7); limits::MEMBERS + 1], ..disks };
-        assert_eq!(Disks::decode(&long.encode_behind(profile.clone())), None);
-        assert_eq!(Disks::decode(&Message::Profile(profile).encode()), None);
+        let lasting = alloc::vec![ServerId(7); limits::MEMBERS + 1];
+        let long = frame(profile.clone(), Some(Disks { is_ephemeral: true, lasting, allows_mixed: None }));
+        assert_eq!(Frame::decode(&long.encode(GroupId::DEFAULT)), Ok(frame(profile, None)));
     }
 
     #[test]
     fn a_profile_beyond_the_limits_is_refused() {
         for (voters, zone) in [(0, 0), (8, 0), (3, ZONE_BYTES + 1)] {
             let profile = Profile { voters, zone: "z".repeat(zone), intent: Intent::Stay };
-            assert_eq!(Message::decode(&Message::Profile(profile).encode()), None);
+            assert!(Frame::decode(&frame(profile, None).encode(GroupId::DEFAULT)).is_err());
         }
     }
 }

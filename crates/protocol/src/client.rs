@@ -10,10 +10,17 @@ use serde::{Deserialize, Serialize};
 use crate::access::{Denial, Limit};
 use crate::change::{Change, ChangeRefused, Plan, TransferRefused};
 use crate::entry::EntryId;
+use crate::expulsion::Expelled;
 use crate::ids::{Address, ClientId, Index, InstanceId, Sequence, ServerId, SessionId, SessionKey, Term};
+use crate::introduction::Introduction;
 use crate::member::Configuration;
+use crate::missing_right::MissingRight;
 use crate::peer::SnapshotMeta;
+use crate::relay::Destination;
+use crate::setup::Setup;
+use crate::spares::{Announcement, Invitation};
 use crate::status::Status;
+use crate::upgrade::{UpgradeAction, UpgradeStatus};
 
 /// One server's period as the Raft leader, identified by the no-op entry that it appended when it was
 /// elected.
@@ -72,6 +79,26 @@ pub enum ClientRequest {
     Backup(BackupRequest),
     /// Requests the counters that aren't included in [`Status`]. This request doesn't need a session.
     Counters,
+    /// Describes the client for operators.
+    Introduction(Box<Introduction>),
+    /// Asks the server to act as the client's [relay](crate::relay). The connection must not have a session.
+    Relay(Destination),
+    /// Marks the connection as a spare. The server sends an [`Announcement`] on it if it becomes the leader,
+    /// and may close it at any time to free up capacity.
+    Spare,
+    /// Requests the server's version and settings.
+    Setup,
+    /// Asks the leader to inspect, hold or finish an upgrade.
+    Upgrade(UpgradeAction),
+    /// Reports a completed backup, because only the client knows whether the backup reached its disk. The
+    /// leader responds with the same frame.
+    BackupReport,
+    /// Asks the leader to give all later entries [numbers](crate::skip) above the given one. The request is
+    /// safe to retry.
+    ///
+    /// The leader responds with the same frame once it has proposed the skip, or if none is needed. If the
+    /// cluster can't skip that far, the response contains [`Index::ZERO`] instead.
+    Skip(Index),
 }
 
 /// One step in downloading a backup from a server.
@@ -245,6 +272,20 @@ pub enum ClientResponse {
     ///
     /// A server may send this instead of its handshake.
     Denied(Denial),
+    /// The permission that a request was missing. This frame comes just before the rejection.
+    MissingRight(Box<MissingRight>),
+    /// The cluster is ending the session by force.
+    Expelled(Expelled),
+    /// The relay confirms that the client's next frame will reach the destination.
+    RelayGranted,
+    /// The leader tells the client which servers to keep spare connections to.
+    Invitation(Invitation),
+    /// A new leader tells the client to attach its session to this spare connection.
+    Announcement(Announcement),
+    /// The server's version and settings.
+    Setup(Box<Setup>),
+    /// The status of an upgrade.
+    Upgrade(Box<UpgradeStatus>),
 }
 
 /// Information about a server's log that lets clients detect and handle a cluster that was restored from

@@ -14,7 +14,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-pub(crate) use crate::frame::{FIXED, frame, later_frame};
 pub use crate::frame::{Frame, is_call};
 #[doc(hidden)]
 pub use crate::frame_buffer::{FrameBuffer, Head};

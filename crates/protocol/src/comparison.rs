@@ -5,12 +5,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::codec;
-use crate::ids::{GroupId, Index, ResourceId, ServerId};
-use crate::kinds::{CHECKSUM_REPORT, CHECKSUM_REQUEST};
+use crate::ids::{Index, ResourceId, ServerId};
 
 /// The leader's request for one [`Page`] of a member's checksums.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,53 +74,4 @@ pub struct Difference {
     /// Whether the difference is believed to still exist. This is `false` once the reporting server has seen
     /// the copies match, or has stopped being the leader.
     pub is_current: bool,
-}
-
-impl ChecksumRequest {
-    /// Encodes the frame.
-    #[must_use]
-    pub fn encode(&self) -> Bytes {
-        codec::frame(CHECKSUM_REQUEST, GroupId::DEFAULT, self, &[])
-    }
-
-    /// Decodes a frame, or returns `None` if it is malformed or has a different type.
-    #[must_use]
-    pub fn decode(frame: &Bytes) -> Option<Self> {
-        codec::later_frame(CHECKSUM_REQUEST, frame).map(|(request, _)| request)
-    }
-}
-
-impl ChecksumReport {
-    /// Encodes the frame.
-    #[must_use]
-    pub fn encode(&self) -> Bytes {
-        codec::frame(CHECKSUM_REPORT, GroupId::DEFAULT, self, &[])
-    }
-
-    /// Decodes a frame, or returns `None` if it is malformed or has a different type.
-    #[must_use]
-    pub fn decode(frame: &Bytes) -> Option<Self> {
-        codec::later_frame(CHECKSUM_REPORT, frame).map(|(report, _)| report)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use alloc::vec;
-
-    use super::*;
-
-    #[test]
-    fn golden_bytes() {
-        let request = ChecksumRequest { index: Index(9), first: ResourceId(2), version: "v".into() };
-        assert_eq!(request.encode()[..], *b"J\0\0\0\0\x04\0\0\0\x09\x02\x01v");
-        let checksums = vec![Checksum { resource: ResourceId(3), value: 7, is_own: true }];
-        let page = Some(Page { checksums, has_more: false });
-        let report =
-            ChecksumReport { index: Index(9), first: ResourceId(2), program: 4, since: Index(5), page };
-        assert_eq!(report.encode()[..], *b"K\0\0\0\0\x0a\0\0\0\x09\x02\x04\x05\x01\x01\x03\x07\x01\0");
-        assert_eq!(ChecksumReport::decode(&request.encode()), None);
-        assert_eq!(ChecksumRequest::decode(&request.encode()), Some(request));
-        assert_eq!(ChecksumReport::decode(&report.encode()), Some(report));
-    }
 }

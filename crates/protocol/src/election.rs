@@ -1,10 +1,6 @@
 //! The causes of elections, and the frame in which a leader tells the other members why it is stepping down.
 
-use bytes::Bytes;
-
-use crate::codec;
-use crate::ids::{GroupId, Term};
-use crate::kinds::RESIGNATION;
+use crate::ids::Term;
 
 /// The reason why a new term started. The numeric values are part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +39,7 @@ impl ElectionCause {
         (ElectionCause::HungResource, "hung_resource"),
     ];
 
-    fn from_number(number: u8) -> Self {
+    pub(crate) fn from_number(number: u8) -> Self {
         let mut known = Self::FAULTS.iter().map(|(cause, _)| *cause).chain([ElectionCause::Planned]);
         known.find(|cause| *cause as u8 == number).unwrap_or(ElectionCause::Other)
     }
@@ -66,48 +62,5 @@ impl Resignation {
     #[must_use]
     pub const fn new(term: Term, cause: ElectionCause) -> Self {
         Resignation { term, cause }
-    }
-
-    /// Encodes the frame.
-    #[must_use]
-    pub fn encode(&self) -> Bytes {
-        encode(self.term, self.cause as u8)
-    }
-
-    /// Decodes a frame, or returns `None` if it is malformed or has a different type.
-    #[must_use]
-    pub fn decode(bytes: &Bytes) -> Option<Self> {
-        if bytes.first() != Some(&RESIGNATION) {
-            return None;
-        }
-        let (term, cause) = codec::from_bytes(bytes.get(codec::FIXED..)?).ok()?;
-        // Encoding the values again and comparing the bytes also validates the group and the header length.
-        (encode(term, cause) == bytes).then(|| Resignation::new(term, ElectionCause::from_number(cause)))
-    }
-}
-
-fn encode(term: Term, cause: u8) -> Bytes {
-    codec::frame(RESIGNATION, GroupId::DEFAULT, &(term, cause), &[])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn golden_bytes_of_a_resignation() {
-        let resignation = Resignation::new(Term(300), ElectionCause::SlowDisk);
-        let bytes = resignation.encode();
-        assert_eq!(bytes[..], [11, 0, 0, 0, 0, 3, 0, 0, 0, 0xac, 2, 4]);
-        assert_eq!(Resignation::decode(&bytes), Some(resignation));
-        assert_eq!(Resignation::decode(&encode(Term(1), 200)).unwrap().cause, ElectionCause::Other);
-        for end in 0..bytes.len() {
-            assert_eq!(Resignation::decode(&bytes.slice(..end)), None);
-        }
-        for at in 0..codec::FIXED {
-            let mut corrupt = bytes.to_vec();
-            corrupt[at] ^= 1;
-            assert_eq!(Resignation::decode(&corrupt.into()), None);
-        }
     }
 }

@@ -10,22 +10,33 @@ use serde::{Deserialize, Serialize};
 use crate::access::AccessToken;
 use crate::bootstrap::BootstrapMessage;
 use crate::client::{ClientRequest, ClientResponse};
-use crate::codec::{DecodeError, FrameBuffer, from_bytes, take_after_prefix};
+use crate::codec::{DecodeError, FrameBuffer, from_bytes, take_from_bytes};
 use crate::digest::DigestReport;
 use crate::entry::{Entry, EntryId, EntryKind};
 use crate::handshake::{Hello, Refusal};
 use crate::ids::{GroupId, Index, Round, Term};
+use crate::introduction::Introduction;
 use crate::kinds::*;
+use crate::nameplate::Nameplate;
 use crate::peer::{AppendEntries, InstallSnapshot, PeerMessage, SnapshotMeta};
+use crate::relay::RelayedClient;
+use crate::server_message::ServerMessage;
+use crate::setup::Setup;
 use crate::time::ClusterTime;
 
-/// A message on a connection. Some newer frames have their own types instead of a variant here.
+/// A message on a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
     /// The handshake, which each side of a connection sends before any requests or Raft messages.
     Hello(Hello),
     /// Sent instead of a [`Hello`] to reject the connection.
     Refusal(Refusal),
+    /// Reports the name of the sender's cluster before the handshake, and asks for the receiver's.
+    Nameplate(Nameplate),
+    /// The handshake that a [relay](crate::relay) and its destination send to each other.
+    RelayHello(Hello),
+    /// A relay's notice to its destination that, from now on, the connection belongs to the given client.
+    RelayedClient(RelayedClient),
     /// Checks whether the other side is alive, by asking for a [`Pong`](Frame::Pong) with the same number.
     Ping(u64),
     /// The response to [`Ping`](Frame::Ping).
@@ -42,8 +53,10 @@ pub enum Frame {
     Replace,
     /// The access token of the side that opened the connection, which it sends before its [`Hello`].
     Token(AccessToken),
-    /// A message between servers.
+    /// A Raft message.
     Peer(PeerMessage),
+    /// Any other message between servers.
+    Server(ServerMessage),
     /// A frame from a client.
     Request(ClientRequest),
     /// A frame to a client.
@@ -96,6 +109,9 @@ impl Frame {
         match self {
             Frame::Hello(hello) => out.frame(HELLO, group, hello, &[]),
             Frame::Refusal(refusal) => out.frame(REFUSAL, group, refusal, &[]),
+            Frame::Nameplate(plate) => out.frame(NAMEPLATE, group, plate, &[]),
+            Frame::RelayHello(hello) => out.frame(RELAY_HELLO, group, hello, &[]),
+            Frame::RelayedClient(client) => out.frame(RELAYED_CLIENT, group, client, &[]),
             Frame::Ping(token) => out.frame(PING, group, token, &[]),
             Frame::Pong(token) => out.frame(PONG, group, token, &[]),
             Frame::Bootstrap(message) => out.frame(BOOTSTRAP, group, message, &[]),
@@ -104,19 +120,20 @@ impl Frame {
             Frame::Replace => out.frame(REPLACE, group, &(), &[]),
             Frame::Token(token) => out.frame(TOKEN, group, token, &[]),
             Frame::Peer(message) => encode_peer(out, group, message),
+            Frame::Server(message) => message.encode_in(out, group),
             Frame::Request(request) => encode_request(out, group, request),
             Frame::Response(response) => encode_response(out, group, response),
         }
     }
 
-    /// Decodes the first frame of a connection, which must be an access token, a handshake or the rejection
-    /// of a handshake. Any other frame is rejected without being parsed.
+    /// Decodes the first frame of a connection, which must be an access token, a nameplate, a handshake or the
+    /// rejection of a handshake. Any other frame is rejected without being parsed.
     ///
     /// # Errors
     /// Returns an error if the bytes aren't exactly one such frame for the default group.
     pub fn decode_first(bytes: &Bytes) -> Result<Frame, DecodeError> {
         match bytes.first() {
-            Some(&(HELLO | REFUSAL | TOKEN)) => Frame::decode(bytes),
+            Some(&(HELLO | REFUSAL | TOKEN | NAMEPLATE | RELAY_HELLO)) => Frame::decode(bytes),
             Some(&other) => Err(DecodeError::UnknownKind(other)),
             None => Err(DecodeError::Truncated),
         }
@@ -131,6 +148,12 @@ impl Frame {
         match raw.kind {
             HELLO => raw.only(Frame::Hello),
             REFUSAL => raw.only(Frame::Refusal),
+            NAMEPLATE => {
+                let (plate, _): (Nameplate, _) = raw.start_of_header()?;
+                plate.is_valid().then_some(Frame::Nameplate(plate)).ok_or(DecodeError::Malformed)
+            }
+            RELAY_HELLO => raw.only(Frame::RelayHello),
+            RELAYED_CLIENT => raw.only(Frame::RelayedClient),
             PING => raw.only(Frame::Ping),
             PONG => raw.only(Frame::Pong),
             BOOTSTRAP => raw.only(Frame::Bootstrap),
@@ -139,8 +162,17 @@ impl Frame {
             REPLACE => raw.only(|()| Frame::Replace),
             TOKEN => raw.only(Frame::Token),
             PRE_VOTE..=CONFIGURE => decode_peer(raw).map(Frame::Peer),
-            OPEN..=COUNTERS_REQUEST => decode_request(raw).map(Frame::Request),
-            OPENED..=DENIED => decode_response(raw).map(Frame::Response),
+            RESIGNATION | QUERY_COUNT | CHECKSUM_REQUEST..=READ_INDEX_REPLY | ADDRESS_REPORT => {
+                ServerMessage::from_raw(raw).map(Frame::Server)
+            }
+            OPEN..=RELAY_REQUEST | SETUP_REQUEST | UPGRADE_REQUEST | BACKUP_REPORT | SPARE | SKIP => {
+                decode_request(raw).map(Frame::Request)
+            }
+            OPENED..=DENIED
+            | RELAY_GRANTED..=EXPELLED
+            | UPGRADE_STATUS
+            | SPARE_INVITATION
+            | LEADER_ANNOUNCEMENT => decode_response(raw).map(Frame::Response),
             other => Err(DecodeError::UnknownKind(other)),
         }
     }
@@ -163,8 +195,8 @@ impl ClientRequest {
 }
 
 /// A frame whose group and header length have been validated, but whose header isn't decoded yet.
-struct Raw {
-    kind: u8,
+pub(crate) struct Raw {
+    pub(crate) kind: u8,
     frame: Bytes,
     /// The offset at which the header ends and the tail starts.
     end: usize,
@@ -183,7 +215,8 @@ impl Raw {
         Ok(Raw { kind: fixed[0], end: end.ok_or(DecodeError::Truncated)?, frame })
     }
 
-    fn only<T: DeserializeOwned, F>(self, wrap: impl FnOnce(T) -> F) -> Result<F, DecodeError> {
+    /// Decodes a frame that consists of exactly one value in its header.
+    pub(crate) fn only<T: DeserializeOwned, F>(self, wrap: impl FnOnce(T) -> F) -> Result<F, DecodeError> {
         if self.end < self.frame.len() {
             return Err(DecodeError::Malformed);
         }
@@ -198,21 +231,23 @@ impl Raw {
         self.frame.advance(self.end);
         Ok(wrap(header, self.frame))
     }
-}
 
-/// Decodes a frame of type `kind` that has no variant in [`Frame`], and returns the value and any remaining
-/// bytes.
-///
-/// Newer versions can append fields to such a frame, because leftover bytes aren't an error.
-pub(crate) fn later_frame<T: DeserializeOwned>(kind: u8, frame: &Bytes) -> Option<(T, Bytes)> {
-    if frame.first() != Some(&kind) || frame.len() < FIXED {
-        return None;
+    /// Decodes a frame to which newer versions may append fields, by ignoring everything after the value.
+    pub(crate) fn extensible<T: DeserializeOwned, F>(
+        &self,
+        wrap: impl FnOnce(T) -> F,
+    ) -> Result<F, DecodeError> {
+        self.start_of_header().map(|(value, _)| wrap(value))
     }
-    take_after_prefix(FIXED, frame).ok()
-}
 
-pub(crate) fn frame<T: Serialize + ?Sized>(kind: u8, group: GroupId, header: &T, tail: &[&[u8]]) -> Bytes {
-    FrameBuffer::default().frame(kind, group, header, tail)
+    /// Decodes the value at the start of the header, and returns it along with the rest of the header.
+    pub(crate) fn start_of_header<T: DeserializeOwned>(&self) -> Result<(T, Bytes), DecodeError> {
+        take_from_bytes(&self.frame.slice(FIXED..self.end))
+    }
+
+    pub(crate) fn tail(&self) -> &[u8] {
+        &self.frame[self.end..]
+    }
 }
 
 fn encode_peer(out: &mut FrameBuffer, group: GroupId, message: &PeerMessage) -> Bytes {
@@ -310,6 +345,13 @@ fn encode_request(out: &mut FrameBuffer, group: GroupId, request: &ClientRequest
         ClientRequest::Seen(seen) => out.frame(SEEN, group, seen, &[]),
         ClientRequest::Counters => out.frame(COUNTERS_REQUEST, group, &(), &[]),
         ClientRequest::Backup(asked) => out.frame(BACKUP_REQUEST, group, asked, &[]),
+        ClientRequest::Introduction(introduction) => out.frame(INTRODUCTION, group, introduction, &[]),
+        ClientRequest::Relay(destination) => out.frame(RELAY_REQUEST, group, destination, &[]),
+        ClientRequest::Spare => out.frame(SPARE, group, &(), &[]),
+        ClientRequest::Setup => out.frame(SETUP_REQUEST, group, &(), &[]),
+        ClientRequest::Upgrade(action) => out.frame(UPGRADE_REQUEST, group, action, &[]),
+        ClientRequest::BackupReport => out.frame(BACKUP_REPORT, group, &(), &[]),
+        ClientRequest::Skip(past) => out.frame(SKIP, group, past, &[]),
     }
 }
 
@@ -327,6 +369,13 @@ fn decode_request(raw: Raw) -> Result<ClientRequest, DecodeError> {
         SEEN => raw.only(ClientRequest::Seen),
         COUNTERS_REQUEST => raw.only(|()| ClientRequest::Counters),
         BACKUP_REQUEST => raw.only(ClientRequest::Backup),
+        INTRODUCTION => raw.only(|sent: Introduction| ClientRequest::Introduction(sent.bounded().into())),
+        RELAY_REQUEST => raw.only(ClientRequest::Relay),
+        SPARE => raw.only(|()| ClientRequest::Spare),
+        SETUP_REQUEST => raw.only(|()| ClientRequest::Setup),
+        UPGRADE_REQUEST => raw.extensible(ClientRequest::Upgrade),
+        BACKUP_REPORT => raw.only(|()| ClientRequest::BackupReport),
+        SKIP => raw.extensible(ClientRequest::Skip),
         other => Err(DecodeError::UnknownKind(other)),
     }
 }
@@ -356,6 +405,13 @@ pub(crate) fn encode_response(out: &mut FrameBuffer, group: GroupId, response: &
         ClientResponse::Counters(counters) => out.frame(COUNTERS, group, counters, &[]),
         ClientResponse::Denied(denial) => out.frame(DENIED, group, denial, &[]),
         ClientResponse::Backup(answer, bytes) => out.frame(BACKUP, group, answer, &[bytes]),
+        ClientResponse::MissingRight(missing) => out.frame(MISSING_RIGHT, group, missing, &[]),
+        ClientResponse::Expelled(expelled) => out.frame(EXPELLED, group, expelled, &[]),
+        ClientResponse::RelayGranted => out.frame(RELAY_GRANTED, group, &(), &[]),
+        ClientResponse::Invitation(invitation) => out.frame(SPARE_INVITATION, group, invitation, &[]),
+        ClientResponse::Announcement(leader) => out.frame(LEADER_ANNOUNCEMENT, group, leader, &[]),
+        ClientResponse::Setup(setup) => setup.encode_in(out, group),
+        ClientResponse::Upgrade(status) => out.frame(UPGRADE_STATUS, group, status, &[]),
     }
 }
 
@@ -380,6 +436,16 @@ fn decode_response(raw: Raw) -> Result<ClientResponse, DecodeError> {
         COUNTERS => raw.only(ClientResponse::Counters),
         DENIED => raw.only(ClientResponse::Denied),
         BACKUP => raw.with_tail(ClientResponse::Backup),
+        MISSING_RIGHT => raw.extensible(ClientResponse::MissingRight),
+        EXPELLED => raw.with_tail(|expelled, _| ClientResponse::Expelled(expelled)),
+        RELAY_GRANTED => raw.only(|()| ClientResponse::RelayGranted),
+        SPARE_INVITATION => raw.with_tail(|invitation, _| ClientResponse::Invitation(invitation)),
+        LEADER_ANNOUNCEMENT => raw.with_tail(|leader, _| ClientResponse::Announcement(leader)),
+        SETUP => {
+            let (setup, rest): (Setup, _) = raw.start_of_header()?;
+            Ok(ClientResponse::Setup(setup.with_added_fields(&rest).into()))
+        }
+        UPGRADE_STATUS => raw.extensible(ClientResponse::Upgrade),
         other => Err(DecodeError::UnknownKind(other)),
     }
 }

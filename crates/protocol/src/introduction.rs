@@ -8,11 +8,10 @@ use alloc::string::String;
 use core::fmt;
 
 use bytes::Bytes;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{GroupId, SessionId};
-use crate::{codec, kinds};
+use crate::codec;
+use crate::ids::SessionId;
 
 /// The tag of a [`Description`] entry. Lower tags are used by [`SessionEntry`](crate::session::SessionEntry).
 const DESCRIPTION: u8 = 11;
@@ -64,20 +63,6 @@ impl Introduction {
             label: cut(&self.label).into(),
             extension: Extension::new(),
         }
-    }
-
-    /// Encodes the introduction as a frame.
-    #[must_use]
-    pub fn encode(&self) -> Bytes {
-        codec::frame(kinds::INTRODUCTION, GroupId::DEFAULT, self, &[])
-    }
-
-    /// Decodes an introduction from a frame, truncating strings that are too long.
-    ///
-    /// Returns `None` if the frame is malformed or has a different type.
-    #[must_use]
-    pub fn decode(frame: &Bytes) -> Option<Self> {
-        header_of::<Self>(kinds::INTRODUCTION, frame).map(|introduction| introduction.bounded())
     }
 }
 
@@ -177,28 +162,6 @@ impl QueryCount {
     pub fn new(session: SessionId, queries: u64) -> Self {
         QueryCount { session, queries }
     }
-
-    /// Encodes the frame.
-    #[must_use]
-    pub fn encode(&self) -> Bytes {
-        codec::frame(kinds::QUERY_COUNT, GroupId::DEFAULT, self, &[])
-    }
-
-    /// Decodes a frame, or returns `None` if it is malformed or has a different type.
-    #[must_use]
-    pub fn decode(frame: &Bytes) -> Option<Self> {
-        header_of(kinds::QUERY_COUNT, frame)
-    }
-}
-
-/// Decodes the header of a frame, or returns `None` unless the frame has type `kind` and no tail.
-fn header_of<T: DeserializeOwned>(kind: u8, frame: &[u8]) -> Option<T> {
-    let rest = frame.strip_prefix(&[kind])?.strip_prefix(&GroupId::DEFAULT.0.to_le_bytes())?;
-    let (length, header) = rest.split_first_chunk()?;
-    if u32::from_le_bytes(*length) as usize != header.len() {
-        return None;
-    }
-    codec::from_bytes(header).ok()
 }
 
 #[cfg(test)]
@@ -206,6 +169,8 @@ mod tests {
     use alloc::string::ToString;
 
     use super::*;
+    use crate::GroupId;
+    use crate::client::ClientRequest;
     use crate::codec::Frame;
     use crate::session::SessionEntry;
 
@@ -222,17 +187,6 @@ mod tests {
 
     #[test]
     fn golden_bytes_that_earlier_versions_do_not_take_for_something_else() {
-        let frame = introduction().encode();
-        assert_eq!(frame[..], *b"\x2c\0\0\0\0\x0c\0\0\0\x01p\x01h\x01\xac\x02\x011\x01l\0");
-        assert_eq!(Introduction::decode(&frame), Some(introduction()));
-        assert!(Frame::decode(&frame).is_err() && QueryCount::decode(&frame).is_none());
-        assert!((0..frame.len()).all(|length| Introduction::decode(&frame.slice(..length)).is_none()));
-
-        let count = QueryCount::new(SessionId(7), 9);
-        assert_eq!(count.encode()[..], *b"\x43\0\0\0\0\x02\0\0\0\x07\x09");
-        assert_eq!(QueryCount::decode(&count.encode()), Some(count));
-        assert!(Frame::decode(&count.encode()).is_err());
-
         let description = Description::new(SessionId(7), "a", Some(&introduction()));
         let entry = description.encode();
         assert_eq!(entry[..], *b"\x0b\x07\x01a\x01\x01p\x01h\x01\xac\x02\x011\x01l\0");
@@ -245,7 +199,9 @@ mod tests {
         let extension = Bytes::from_static(b"later");
         let long = Introduction { label: "€".repeat(1_000), extension, ..introduction() };
         let expected = Introduction { label: "€".repeat(TEXT_BYTES / 3), ..introduction() };
-        assert_eq!(Introduction::decode(&long.encode()), Some(expected));
+        let frame =
+            |introduction: Introduction| Frame::Request(ClientRequest::Introduction(introduction.into()));
+        assert_eq!(Frame::decode(&frame(long).encode(GroupId::DEFAULT)), Ok(frame(expected)));
     }
 
     #[test]

@@ -16,7 +16,8 @@
 //! | [`change`] | Membership changes, and the reasons for rejecting them |
 //! | [`entry`] | Entries of the replicated log |
 //! | [`durable`] | The data that a server writes to disk |
-//! | [`peer`] | Messages between servers |
+//! | [`peer`] | Raft messages between servers |
+//! | [`server_message`] | Messages between servers that aren't part of Raft |
 //! | [`election`] | The reasons why a new term started |
 //! | [`handshake`] | The first frame that each side of a connection sends |
 //! | [`access`] | Client permissions and limits |
@@ -55,8 +56,6 @@ pub mod address_report;
 pub mod advice;
 #[doc(hidden)]
 pub mod autopilot;
-#[doc(hidden)]
-pub mod backup_report;
 pub mod bootstrap;
 pub mod change;
 pub mod client;
@@ -95,6 +94,7 @@ pub mod question;
 #[doc(hidden)]
 pub mod read_index;
 pub mod relay;
+pub mod server_message;
 pub mod session;
 pub mod setup;
 pub mod sizes;

@@ -3,13 +3,11 @@
 use alloc::string::String;
 use core::fmt;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::access::Right;
-use crate::kinds::MISSING_RIGHT;
+use crate::limits;
 use crate::text::{shell_word, shortened};
-use crate::{GroupId, codec, limits};
 
 /// A permission that a client needed at a path but didn't have.
 ///
@@ -78,23 +76,14 @@ impl MissingRight {
         self.right_to_change
     }
 
-    /// Encodes the missing permission as a frame.
+    /// Returns a copy that is safe to display, for a value that was received from a server.
+    #[doc(hidden)]
     #[must_use]
-    pub fn encode(&self) -> Bytes {
-        codec::frame(MISSING_RIGHT, GroupId::DEFAULT, self, &[])
-    }
-
-    /// Decodes a missing permission from a frame, or returns `None` if the frame has a different type.
-    ///
-    /// Any fields that a newer version appends are ignored.
-    #[must_use]
-    pub fn decode(frame: &Bytes) -> Option<Self> {
-        if !frame.starts_with(&[MISSING_RIGHT, 0, 0, 0, 0]) {
-            return None;
+    pub fn bounded(&self) -> Self {
+        MissingRight {
+            right_to_change: self.right_to_change,
+            ..Self::new(&self.client, self.right, &self.path)
         }
-        let (sent, _): (Self, _) = postcard::take_from_bytes(frame.get(codec::FIXED..)?).ok()?;
-        let bounded = MissingRight::new(&sent.client, sent.right, &sent.path);
-        Some(MissingRight { right_to_change: sent.right_to_change, ..bounded })
     }
 }
 
@@ -124,20 +113,6 @@ mod tests {
     use alloc::string::ToString;
 
     use super::*;
-    use crate::DecodeError;
-    use crate::codec::Frame;
-
-    #[test]
-    fn golden_bytes_that_can_grow() {
-        let missing = MissingRight::new("a", Right::Read, "/b").with_right_to_change(Right::Own);
-        let frame = missing.encode();
-        assert_eq!(frame[..], [70, 0, 0, 0, 0, 8, 0, 0, 0, 1, b'a', 0, 2, b'/', b'b', 1, 2]);
-        assert_eq!(Frame::decode(&frame), Err(DecodeError::UnknownKind(70)));
-        assert_eq!(MissingRight::decode(&[&frame[..], &[7]].concat().into()), Some(missing));
-        for end in 0..frame.len() {
-            assert_eq!(MissingRight::decode(&frame.slice(..end)), None);
-        }
-    }
 
     #[test]
     fn a_path_is_bounded_and_stays_one_word() {

@@ -10,12 +10,9 @@
 use alloc::format;
 use alloc::string::String;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::codec;
-use crate::ids::{BootNonce, ClusterId, GroupId};
-use crate::kinds::NAMEPLATE;
+use crate::ids::{BootNonce, ClusterId};
 
 /// The maximum length of a cluster name, in bytes.
 const NAME_BYTES: usize = 128;
@@ -54,38 +51,17 @@ pub struct Nameplate {
 }
 
 impl Nameplate {
-    /// Encodes the frame.
-    #[must_use]
-    pub fn encode(&self) -> Bytes {
-        codec::frame(NAMEPLATE, GroupId::DEFAULT, self, &[])
-    }
-
-    /// Decodes a frame, or returns `None` if it has a different type or contains an invalid name. Any fields
-    /// that a newer version appends are ignored.
-    #[must_use]
-    pub fn decode(frame: &Bytes) -> Option<Self> {
-        let (plate, _): (Nameplate, _) = codec::later_frame(NAMEPLATE, frame)?;
-        let is_valid = plate.name.as_ref().is_none_or(|name| parse_name(name).as_ref() == Ok(name));
-        is_valid.then_some(plate)
+    /// Returns whether the name, if there is one, is valid and normalized.
+    pub(crate) fn is_valid(&self) -> bool {
+        self.name.as_ref().is_none_or(|name| parse_name(name).as_ref() == Ok(name))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn golden_bytes() {
-        let plate = Nameplate {
-            name: Some("a".into()),
-            cluster: Some(ClusterId(7)),
-            process: Some(BootNonce(8)),
-            outnumbered_by: None,
-        };
-        assert_eq!(plate.encode()[..], *b"\x0c\0\0\0\0\x08\0\0\0\x01\x01a\x01\x07\x01\x08\0");
-        assert!(codec::Frame::decode(&plate.encode()).is_err());
-        assert_eq!(Nameplate::decode(&plate.encode()), Some(plate));
-    }
+    use crate::GroupId;
+    use crate::codec::Frame;
 
     #[test]
     fn names_as_people_write_them() {
@@ -93,7 +69,7 @@ mod tests {
         for wrong in ["", " ", "a b", "\"shop\"", "$(NAME)", "a\u{200b}", &"a".repeat(NAME_BYTES + 1)] {
             assert!(parse_name(wrong).is_err(), "{wrong}");
             let plate = Nameplate { name: Some(wrong.into()), ..Nameplate::default() };
-            assert_eq!(Nameplate::decode(&plate.encode()), None);
+            assert!(Frame::decode(&Frame::Nameplate(plate).encode(GroupId::DEFAULT)).is_err());
         }
     }
 }

@@ -7,12 +7,8 @@
 use alloc::format;
 use alloc::string::String;
 
-use bytes::Bytes;
-
 use crate::feature::Record;
-use crate::ids::GroupId;
-use crate::kinds::SKIP;
-use crate::{Index, codec};
+use crate::ids::Index;
 
 /// The highest number that a cluster skips to. Generated IDs reach 2^53 at the number 2^41, which leaves room
 /// for 550 billion more entries.
@@ -43,30 +39,12 @@ impl Skip {
     }
 }
 
-/// Returns the frame that asks the leader to give all later entries numbers above `past`. The request needs
-/// the `manage` permission at `/`, and is safe to retry.
-///
-/// The leader responds with the same frame once it has proposed the skip, or if none is needed. If the
-/// cluster can't skip that far, the response contains [`Index::ZERO`] instead.
-#[must_use]
-pub fn frame(past: Index) -> Bytes {
-    codec::frame(SKIP, GroupId::DEFAULT, &past, &[])
-}
-
-/// Decodes a [`frame`], or returns `None` if it is malformed or has a different type.
-#[must_use]
-pub fn decode(frame: &Bytes) -> Option<Index> {
-    codec::later_frame(SKIP, frame).map(|(past, _)| past)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn golden_bytes() {
-        assert_eq!(frame(Index(300))[..], [84, 0, 0, 0, 0, 2, 0, 0, 0, 0xac, 2]);
-        assert_eq!(decode(&frame(Index(300))), Some(Index(300)));
         let skip = Skip { after: Index(4), ahead: 900 };
         assert_eq!((&*skip.name(), Skip::named("(skip) 4 900")), ("(skip) 4 900", Some(skip)));
         for other in ["(skip) 4", "(skip) 4 -1", "(skip) 4 18446744073709551615", "(hold) 4 900"] {

@@ -8,12 +8,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::codec;
-use crate::ids::{Address, GroupId};
-use crate::kinds::{UPGRADE_REQUEST, UPGRADE_STATUS};
+use crate::ids::Address;
 
 /// How long to hold an upgrade open, so that you can still roll back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,69 +69,4 @@ pub struct HoldStatus {
     pub left: Option<Duration>,
     /// `true` if the hold comes from a server's settings, and `false` if an operator requested it.
     pub is_from_setting: bool,
-}
-
-impl UpgradeAction {
-    /// Encodes the frame.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn encode(&self) -> Bytes {
-        codec::frame(UPGRADE_REQUEST, GroupId::DEFAULT, self, &[])
-    }
-
-    /// Decodes a frame, or returns `None` if it is malformed or has a different type.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn decode(frame: &Bytes) -> Option<Self> {
-        codec::later_frame(UPGRADE_REQUEST, frame).map(|(action, _)| action)
-    }
-}
-
-impl UpgradeStatus {
-    /// Encodes the frame.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn encode(&self) -> Bytes {
-        codec::frame(UPGRADE_STATUS, GroupId::DEFAULT, self, &[])
-    }
-
-    /// Decodes a frame, or returns `None` if it is malformed or has a different type.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn decode(frame: &Bytes) -> Option<Self> {
-        codec::later_frame(UPGRADE_STATUS, frame).map(|(status, _)| status)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use alloc::vec;
-
-    use super::*;
-    use crate::codec::{FIXED, Frame};
-
-    #[test]
-    fn golden_bytes() {
-        for (action, header) in [
-            (UpgradeAction::Status, &[0][..]),
-            (UpgradeAction::Hold(Hold::For(Duration::from_secs(9))), &[1, 0, 9, 0]),
-            (UpgradeAction::Hold(Hold::UntilFinished), &[1, 1]),
-            (UpgradeAction::Finish, &[2]),
-        ] {
-            let frame = action.encode();
-            assert_eq!((frame[0], &frame[FIXED..]), (72, header));
-            assert_eq!(UpgradeAction::decode(&frame), Some(action));
-            assert!(Frame::decode(&frame).is_err() && UpgradeStatus::decode(&frame).is_none());
-        }
-        let hold = HoldStatus { age: Duration::from_secs(3), left: None, is_from_setting: true };
-        let status = UpgradeStatus {
-            pending: vec!["k".into()],
-            waiting_for: vec!["a".into()],
-            hold: Some(hold),
-            setting: None,
-            switched_on: vec![],
-        };
-        assert_eq!(status.encode()[..], *b"I\0\0\0\0\x0d\0\0\0\x01\x01k\x01\x01a\x01\x03\0\0\x01\0\0");
-        assert_eq!(UpgradeStatus::decode(&status.encode()), Some(status));
-    }
 }

@@ -5,9 +5,11 @@
 //! you may only extend a format. After a deliberate addition, run
 //! `UPDATE=1 cargo test -p atomix-protocol --test wire` to record the golden bytes again.
 
+mod auxiliary;
 mod damage;
 mod membership;
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use atomix_protocol::access::{AccessToken, Denial, Limit};
@@ -19,6 +21,7 @@ use atomix_protocol::client::{
 };
 use atomix_protocol::codec::{self, Frame};
 use atomix_protocol::digest::Stop;
+use atomix_protocol::election::{ElectionCause, Resignation};
 use atomix_protocol::envelope::{
     DeleteReply, DeleteResource, Envelope, OpenReply, OpenResource, Operation, OperationStatus, Sharing,
 };
@@ -27,6 +30,7 @@ use atomix_protocol::peer::{
     AppendEntries, AppendEntriesReply, AppendOutcome, InstallOutcome, InstallSnapshot, InstallSnapshotReply,
     PeerMessage, PreVote, PreVoteReply, RequestVote, RequestVoteReply, SnapshotMeta, TimeoutNow,
 };
+use atomix_protocol::server_message::ServerMessage;
 use atomix_protocol::session::{
     Acknowledged, Close, CommandHeader, Expire, Open, Overflow, RaiseLevel, SessionEntry,
 };
@@ -363,6 +367,7 @@ fn frames() -> Vec<(&'static str, Frame)> {
         membership,
         backup_frames(),
         access_frames(),
+        auxiliary::frames(),
     ]
     .concat()
 }
@@ -513,10 +518,24 @@ fn a_cut_frame_is_refused_or_another_tail() {
 }
 
 #[test]
-fn left_over_bytes_are_refused() {
-    let mut bytes = Frame::Ping(5).encode(GROUP).to_vec();
-    bytes.push(0);
-    assert_eq!(Frame::decode(&Bytes::from(bytes)), Err(DecodeError::Malformed));
+fn only_some_frames_may_have_left_over_bytes() {
+    let (mut in_header, mut in_tail) = (BTreeSet::new(), BTreeSet::new());
+    for (_, frame) in frames() {
+        let mut bytes = [&frame.encode(GROUP)[..], &[0xFF]].concat();
+        in_tail.extend((Frame::decode(&bytes.clone().into()).as_ref() == Ok(&frame)).then_some(bytes[0]));
+        bytes[5] += 1;
+        in_header.extend(Frame::decode(&bytes.clone().into()).is_ok().then_some(bytes[0]));
+    }
+    assert_eq!(in_header, [12, 69, 70, 72, 73, 74, 75, 76, 77, 78, 83, 84].into());
+    assert_eq!(Vec::from_iter(&in_tail - &in_header), [71, 80, 82]);
+    assert!(in_tail.is_superset(&in_header));
+}
+
+#[test]
+fn an_unknown_cause_of_a_resignation_is_accepted() {
+    let resignation = ServerMessage::Resignation(Resignation::new(Term(1), ElectionCause::Other));
+    let bytes = Bytes::from_static(&[11, 0, 0, 0, 0, 2, 0, 0, 0, 1, 200]);
+    assert_eq!(Frame::decode(&bytes), Ok(Frame::Server(resignation)));
 }
 
 // Rule: I6
@@ -524,6 +543,13 @@ fn left_over_bytes_are_refused() {
 fn another_group_is_refused() {
     let bytes = Frame::Ping(5).encode(GroupId(1));
     assert_eq!(Frame::decode(&bytes), Err(DecodeError::UnknownGroup(1)));
+}
+
+/// Every command and its response are moved several times as these types, so large variants must be boxed.
+#[test]
+fn frames_stay_small() {
+    assert!(size_of::<Frame>() <= 208, "{}", size_of::<Frame>());
+    assert!(size_of::<ClientRequest>() <= 128 && size_of::<ClientResponse>() <= 160);
 }
 
 #[test]

@@ -4,7 +4,6 @@ use std::fmt::Debug;
 
 use atomix_protocol::codec::{self, Frame};
 use atomix_protocol::envelope::Envelope;
-use atomix_protocol::nameplate::Nameplate;
 use atomix_protocol::session::SessionEntry;
 use atomix_protocol::{Configuration, DecodeError, GroupId};
 use bytes::Bytes;
@@ -27,7 +26,6 @@ pub(crate) fn run(input: &[u8]) -> bool {
     let accepted = [
         frame(&bytes),
         without_tail(input).is_some_and(|corrected| frame(&corrected)),
-        read_back(&bytes, |bytes| Nameplate::decode(bytes).ok_or(DecodeError::Truncated), Nameplate::encode),
         read_back(&bytes, SessionEntry::decode, SessionEntry::encode),
         read_back(&bytes, Envelope::decode, Envelope::encode),
         read_back(&bytes, |bytes| codec::from_bytes::<Configuration>(bytes), codec::to_bytes),
@@ -39,8 +37,6 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let is_decoded =
         |line: &&str| ["frame ", "entry ", "envelope "].iter().any(|kind| line.starts_with(kind));
     let golden = GOLDEN.lines().filter(is_decoded).filter_map(|line| line.rsplit(' ').next()).map(unhex);
-    let plate = Nameplate { name: Some("shop".into()), ..Nameplate::default() };
-    let golden = golden.chain([plate.encode().to_vec()]);
     golden.chain(operations::seeds().into_iter().map(|steps| [&[OPERATIONS], &steps[..]].concat())).collect()
 }
 

@@ -241,26 +241,25 @@ impl Server {
             Ok(Frame::Hello(hello)) => {
                 return Some(Frame::Hello(Hello { cluster: Some(ClusterId(1)), ..hello }));
             }
-            Ok(Frame::Request(request)) => Some(request),
-            _ if atomix_protocol::backup_report::is_frame(frame) => None,
+            Ok(Frame::Request(request)) => request,
             _ => return None,
         };
         Some(Frame::Response(match (self.stage, request) {
             (Stage::Greeted, _) => return None,
-            (stage, Some(ClientRequest::Status)) => {
+            (stage, ClientRequest::Status) => {
                 let role = if stage == Stage::NoLeader { "follower" } else { "leader" };
                 ClientResponse::Status(Box::new(Status { role: role.into(), ..Status::default() }))
             }
             (Stage::NoLeader, _) => ClientResponse::NotLeader { leader: None, term: Term(1) },
-            (Stage::NotReady | Stage::SlowStatus, Some(ClientRequest::Backup(_))) => {
+            (Stage::NotReady | Stage::SlowStatus, ClientRequest::Backup(_)) => {
                 ClientResponse::Backup(BackupAnswer::NotYet, Bytes::new())
             }
-            (_, Some(ClientRequest::Backup(BackupRequest::Begin(_)))) => {
+            (_, ClientRequest::Backup(BackupRequest::Begin(_))) => {
                 let meta = SnapshotMeta { size: 1, ..SnapshotMeta::default() };
                 ClientResponse::Backup(BackupAnswer::Begins(meta), Bytes::new())
             }
             (Stage::Resent, _) if self.rejections.load(Ordering::Relaxed) > 0 => return None,
-            (Stage::NotReady | Stage::Resent, Some(ClientRequest::Manage(request))) => {
+            (Stage::NotReady | Stage::Resent, ClientRequest::Manage(request)) => {
                 self.rejections.fetch_add(1, Ordering::Relaxed);
                 let outcome = ManageOutcome::ChangeRefused(ChangeRefused::NotEstablished);
                 ClientResponse::Managed(Managed { ticket: request.ticket, outcome })

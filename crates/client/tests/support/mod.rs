@@ -14,8 +14,6 @@ use atomix_protocol::client::{
 };
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::Role;
-use atomix_protocol::introduction::Introduction;
-use atomix_protocol::nameplate::Nameplate;
 use atomix_protocol::session::SessionEntry;
 use atomix_protocol::{ClusterId, GroupId, Index, InstanceId, Sequence, ServerId, SessionId};
 use atomix_transport::{LinkEvent, LinkLimits, Links, MemoryNetwork, Transport};
@@ -174,10 +172,7 @@ impl State {
                 LinkEvent::Frames(..) if self.script == Script::Frozen => {}
                 LinkEvent::Frames(link, _) if self.script == Script::HangsUp => self.links.close(link),
                 LinkEvent::Frames(link, frames) => {
-                    let is_scripted = |frame: &Bytes| {
-                        Introduction::decode(frame).is_none() && Nameplate::decode(frame).is_none()
-                    };
-                    for frame in frames.into_iter().filter(is_scripted) {
+                    for frame in frames {
                         match Frame::decode(&frame).expect("clients speak the protocol") {
                             Frame::Hello(mut hello) => {
                                 hello.role = Role::Server;
@@ -185,6 +180,7 @@ impl State {
                                 hello.server = Some(ServerId(1));
                                 self.links.send(link, Frame::Hello(hello).encode(GroupId::DEFAULT));
                             }
+                            Frame::Nameplate(_) => {}
                             Frame::Request(request) => self.serve(link, request),
                             other => panic!("not a request: {other:?}"),
                         }
@@ -242,7 +238,7 @@ impl State {
                 let last_sequence = Sequence::ZERO;
                 ClientResponse::Attached(Attached { session, timeout_ms: 5_000, last_sequence })
             }
-            ClientRequest::Seen(_) => return,
+            ClientRequest::Seen(_) | ClientRequest::Introduction(_) => return,
             ClientRequest::Close => {
                 let session = self.bound[&link];
                 self.sessions.send_modify(|sessions| {
@@ -259,10 +255,7 @@ impl State {
                 return;
             }
             ClientRequest::Status => ClientResponse::Status(Default::default()),
-            ClientRequest::Manage(_) | ClientRequest::Backup(_) | ClientRequest::Counters => {
-                panic!("unexpected request of an operator")
-            }
-            _ if self.script == Script::Silent => return,
+            ClientRequest::Command(_) | ClientRequest::Query(..) if self.script == Script::Silent => return,
             ClientRequest::Command(entry) => self.apply(&entry),
             ClientRequest::Query(header, body) => {
                 let index = Index(self.applied).max(header.after_index);
@@ -270,6 +263,7 @@ impl State {
                 let event_index = self.last_event;
                 ClientResponse::Answer(AnswerHeader { ticket, index, event_index }, body)
             }
+            other => panic!("unexpected request: {other:?}"),
         };
         self.send(link, response);
     }

@@ -8,6 +8,7 @@ use atomix_protocol::change::NewMember;
 use atomix_protocol::client::{ClientRequest, ClientResponse};
 use atomix_protocol::handshake::{RefusalReason, Role};
 use atomix_protocol::missing_right::MissingRight;
+use atomix_protocol::relay::Destination;
 use atomix_protocol::{ClientId, Incarnation, LinkId, Member, ServerId};
 use atomix_session::{Access, Action};
 
@@ -16,7 +17,7 @@ use crate::members::retired;
 use crate::node::Node;
 use crate::node::lending::HasState;
 use crate::node::links::LinkStage;
-use crate::output::{Notice, Output};
+use crate::output::Notice;
 use crate::reports::audit;
 
 /// The warning for a server that other machines can reach with neither TLS nor ACL rules.
@@ -32,8 +33,19 @@ const UNENCRYPTED: &str = "warning: TLS is not configured, so tokens are sent un
 /// `Attach` requests are checked a second time later, against the resources that they involve.
 pub(crate) fn action_of(request: &ClientRequest) -> Action<'static> {
     match request {
-        ClientRequest::Manage(_) | ClientRequest::Backup(_) => Action::Manage,
+        ClientRequest::Manage(_)
+        | ClientRequest::Backup(_)
+        | ClientRequest::BackupReport
+        | ClientRequest::Upgrade(_)
+        | ClientRequest::Skip(_) => Action::Manage,
+        // The settings list the superusers.
+        ClientRequest::Setup => Action::Manage,
+        // This makes the server dial an arbitrary address, as a manager can also do by adding a member.
+        ClientRequest::Relay(Destination::Newcomer(_)) => Action::Manage,
         ClientRequest::Seen(_)
+        | ClientRequest::Introduction(_)
+        | ClientRequest::Relay(_)
+        | ClientRequest::Spare
         | ClientRequest::Open(_)
         | ClientRequest::Attach(_)
         | ClientRequest::Command(_)
@@ -68,7 +80,7 @@ pub(crate) fn authorize(node: &mut Node, id: LinkId, action: Action<'_>) -> Resu
     if let Some(missing) = &missing
         && matches!(action, Action::Command(..) | Action::Query(..) | Action::Events(_))
     {
-        node.push(Output::Send(id, missing.encode()));
+        node.respond(id, ClientResponse::MissingRight(missing.clone().into()));
     }
     report(node, id, denial, missing);
     Err(denial)

@@ -102,7 +102,7 @@ pub(crate) fn on_profile(
     }
     node.note_profile(from, Some(profile));
     if intent != Intent::Stay && may_go(node, members, from) {
-        node.send_autopilot(id, &Message::Release);
+        node.send_autopilot(id, Message::Release);
     }
 }
 

@@ -14,6 +14,7 @@ use atomix_protocol::address_report::{AddressReport, Reach};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::RefusalReason;
 use atomix_protocol::nameplate::Nameplate;
+use atomix_protocol::server_message::ServerMessage;
 use atomix_protocol::{Address, BootNonce, LinkId, LocalTime, ServerId};
 use bytes::Bytes;
 
@@ -186,7 +187,7 @@ impl AddressCheck {
         let link = node.known_leader().and_then(|leader| node.peers.links_of(leader).first().copied());
         if let Some(link) = link {
             let report = self.own_report(node);
-            node.push(Output::Send(link, report.encode()));
+            node.send_message(link, ServerMessage::AddressReport(report));
         }
     }
 
@@ -222,7 +223,7 @@ pub(super) fn on_dialed(node: &mut Node, id: LinkId) {
     node.links.set_deadline(id, Some(node.now + node.options.handshake_timeout));
     // Send an empty nameplate, as a client does, so that the request contains no cluster ID. If the address
     // leads to an empty server, our cluster ID would keep that server from forming its own cluster.
-    node.push(Output::Send(id, Nameplate::default().encode()));
+    node.send(id, &Frame::Nameplate(Nameplate::default()));
 }
 
 /// Finishes an attempt with the first frame that arrives on its connection.
@@ -233,13 +234,13 @@ pub(crate) fn on_answer(node: &mut Node, id: LinkId, bytes: &Bytes) {
         let is_advertised = check.advertised.link == Some(id);
         let (server, process) = (check.server, check.process);
         let Some(attempts) = check.attempts_on(id) else { continue };
-        let result = match (Nameplate::decode(bytes), Frame::decode_first(bytes)) {
-            (Some(plate), _) if plate.process != Some(process) => Reach::OtherServer,
-            (Some(_), _) if origin.fits(Some(server), Some(&attempts.address)) => Reach::Confirmed,
-            (Some(_), _) => Reach::WrongCertificate,
+        let result = match Frame::decode_first(bytes) {
+            Ok(Frame::Nameplate(plate)) if plate.process != Some(process) => Reach::OtherServer,
+            Ok(Frame::Nameplate(_)) if origin.fits(Some(server), Some(&attempts.address)) => Reach::Confirmed,
+            Ok(Frame::Nameplate(_)) => Reach::WrongCertificate,
             // An overloaded server doesn't say who it is, so this attempt shows nothing.
-            (None, Ok(Frame::Refusal(refusal))) if refusal.reason == RefusalReason::Busy => Reach::Pending,
-            (None, _) => Reach::Unreachable,
+            Ok(Frame::Refusal(refusal)) if refusal.reason == RefusalReason::Busy => Reach::Pending,
+            _ => Reach::Unreachable,
         };
         attempts.finish(result, node.now);
         if is_advertised && result == Reach::Confirmed {

@@ -109,11 +109,11 @@ pub(crate) fn on_deadline(node: &mut Node, id: LinkId) {
 pub(crate) fn on_answer(node: &mut Node, forming: &mut Forming, id: LinkId, bytes: &Bytes) {
     let link = node.links.link(id).filter(|link| link.origin.fits(None, None));
     let Some(address) = link.and_then(|link| link.dialed.clone()) else { return node.close(id) };
-    if Nameplate::decode(bytes).is_some_and(|theirs| !naming::differs(node, &theirs)) {
-        let ours = Nameplate { name: node.options.cluster_name.clone(), ..Nameplate::default() };
-        return node.push(Output::Send(id, ours.encode()));
-    }
     match Frame::decode_first(bytes) {
+        Ok(Frame::Nameplate(theirs)) if !naming::differs(node, &theirs) => {
+            let ours = Nameplate { name: node.options.cluster_name.clone(), ..Nameplate::default() };
+            return node.send(id, &Frame::Nameplate(ours));
+        }
         Ok(Frame::Refusal(refusal)) if refusal.detail.ends_with(identity::DUPLICATE_IDENTITY) => {
             return node.stop(StopReason::DuplicateIdentity(format!(
                 "this data directory is a copy of the server that is running at {address}. Leave that \

@@ -8,8 +8,6 @@ use atomix_protocol::access::Denial;
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Hello, MAGIC, Refusal, RefusalReason, Role};
 use atomix_protocol::limits::{KINDS, MEMBERS, PATH_BYTES};
-use atomix_protocol::nameplate::Nameplate;
-use atomix_protocol::relay::RelayFrame;
 use atomix_protocol::{DecodeError, LinkId, ServerId};
 use atomix_session::Action;
 use bytes::Bytes;
@@ -40,6 +38,11 @@ impl Connections {
         let dialed = link.dialed.is_some();
         let is_relayed = link.relayed.is_some();
         match Frame::decode_first(bytes) {
+            Ok(Frame::Nameplate(plate)) => {
+                if let Some(hello) = naming::on_nameplate(node, forming, id, &plate) {
+                    self.on_hello(node, forming, id, hello);
+                }
+            }
             // A relayed client must not be able to pose as a server or present a different token.
             Ok(frame) if is_relayed && !matches!(frame, Frame::Hello(Hello { role: Role::Client, .. })) => {
                 node.refuse(id, RefusalReason::WrongRole, "only a client's handshake may follow a relay's");
@@ -53,20 +56,9 @@ impl Connections {
             }
             Ok(Frame::Refusal(refusal)) if dialed => on_refusal(node, forming, id, &refusal),
             Ok(Frame::Token(token)) if !dialed => access::on_token(node, id, token),
+            Ok(Frame::RelayHello(hello)) if !dialed => relayed::on_hello(node, id, &hello),
             Err(DecodeError::UnknownGroup(group)) => {
                 node.refuse(id, RefusalReason::UnknownGroup, &format!("unknown group {group}"));
-            }
-            Err(_)
-                if !dialed
-                    && !is_relayed
-                    && let Some(hello) = RelayFrame::decode_first(bytes) =>
-            {
-                relayed::on_hello(node, id, &hello);
-            }
-            Err(_) if let Some(plate) = Nameplate::decode(bytes) => {
-                if let Some(hello) = naming::on_nameplate(node, forming, id, &plate) {
-                    self.on_hello(node, forming, id, hello);
-                }
             }
             Ok(_) => node.reject(id, "the first frame is not a handshake".into()),
             Err(error) => node.reject(id, format!("the first frame is not a handshake: {error}")),

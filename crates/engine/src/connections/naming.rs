@@ -5,12 +5,13 @@
 //! to its handshake could make one of the two servers stop.
 
 use atomix_protocol::LinkId;
+use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Hello, RefusalReason, Role};
 use atomix_protocol::nameplate::Nameplate;
 
 use crate::forming::Forming;
 use crate::node::Node;
-use crate::output::{Notice, Output};
+use crate::output::Notice;
 
 /// The first feature level with nameplates. Even a server that is too old for us is asked for its name if it
 /// has this level, because the name decides whether its cluster keeps us from forming one (U1).
@@ -39,7 +40,7 @@ pub(crate) fn send_nameplate(node: &mut Node, id: LinkId) {
         process: Some(node.options.boot_nonce),
         outnumbered_by: node.survey.outnumbered_by(),
     };
-    node.push(Output::Send(id, plate.encode()));
+    node.send(id, &Frame::Nameplate(plate));
 }
 
 /// Asks a server that dialed this one for its cluster name, if this server has a name and the other supports

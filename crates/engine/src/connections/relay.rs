@@ -10,17 +10,17 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use atomix_protocol::access::ANONYMOUS;
+use atomix_protocol::client::ClientResponse;
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Hello, Refusal, RefusalReason, Role};
-use atomix_protocol::relay::{Destination, MOST_RELAYS, RelayFrame, RelayedClient};
+use atomix_protocol::relay::{Destination, MOST_RELAYS, RelayedClient};
 use atomix_protocol::text::brief;
 use atomix_protocol::{Address, LinkId, Member, ServerId, too_old};
-use atomix_session::Action;
 use bytes::Bytes;
 
 use super::{identity, relayed, token_check};
+use crate::admission::limits;
 use crate::admission::origin::TransportIdentity;
-use crate::admission::{access, limits};
 use crate::node::Node;
 use crate::node::links::{LinkStage, RelayStage, RelayTarget};
 use crate::output::Output;
@@ -61,12 +61,6 @@ impl Relays {
         {
             return node.refuse_and_close(id, "a connection that is already in use can't be relayed");
         }
-        // Relaying to a new server makes this server dial an arbitrary address, so it requires the `manage`
-        // permission. A client with that permission could already cause the same by adding a member.
-        let action = if matches!(to, Destination::Newcomer(_)) { Action::Manage } else { Action::Connect };
-        if let Err(denial) = access::authorize(node, id, action) {
-            return access::deny(node, id, denial);
-        }
         self.requests += 1;
         let server = match choose(node, to, self.requests) {
             Ok(server) => server,
@@ -76,7 +70,7 @@ impl Relays {
         if node.server().map(RelayTarget::Member) == Some(server) {
             // The client has already reached its destination, which can happen behind a load balancer.
             node.links.set_stage(id, LinkStage::Greeting);
-            return send(node, id, &RelayFrame::Granted);
+            return node.respond(id, ClientResponse::RelayGranted);
         }
         if earlier_relays(node, id) >= MOST_RELAYS {
             return decline(node, id, "the connection was relayed through too many servers");
@@ -162,11 +156,15 @@ impl Relays {
     /// Handles the destination's first frame. This method verifies the destination's identity before it
     /// forwards the client's token.
     fn on_answer(&mut self, node: &mut Node, id: LinkId, server: RelayTarget, client: LinkId, bytes: &Bytes) {
-        let answered = match (RelayFrame::decode_first(bytes), Frame::decode_first(bytes)) {
-            (Some(hello), _) if hello.is_too_old() => Err(too_old::server(&hello)),
-            (Some(hello), _) if server == RelayTarget::Newcomer && relayed::is_newcomer(&hello) => Ok(server),
-            (Some(hello), _) => relayed::member_at(node, id, &hello).map(RelayTarget::Member),
-            (_, Ok(Frame::Refusal(refusal))) => Err(brief(refusal.detail)),
+        let answered = match Frame::decode_first(bytes) {
+            Ok(Frame::RelayHello(hello)) if hello.is_too_old() => Err(too_old::server(&hello)),
+            Ok(Frame::RelayHello(hello))
+                if server == RelayTarget::Newcomer && relayed::is_newcomer(&hello) =>
+            {
+                Ok(server)
+            }
+            Ok(Frame::RelayHello(hello)) => relayed::member_at(node, id, &hello).map(RelayTarget::Member),
+            Ok(Frame::Refusal(refusal)) => Err(brief(refusal.detail)),
             _ => Err("its first frame is not a handshake".into()),
         };
         let reason = match answered {
@@ -212,7 +210,7 @@ impl Relays {
 
 /// Sends the relay's handshake on a connection to the destination that just opened.
 pub(super) fn on_dialed(node: &mut Node, id: LinkId) {
-    send(node, id, &RelayFrame::Hello(identity::hello(node, Role::Peer)));
+    node.send(id, &Frame::RelayHello(identity::hello(node, Role::Peer)));
 }
 
 /// Closes a connection whose relay wasn't set up in time, or whose `LAST_FRAMES` period is over.
@@ -271,7 +269,7 @@ fn introduce(node: &mut Node, call: LinkId, server: RelayTarget, client: LinkId)
         introduction.peer = Some(format!("{cluster}client/{name}"));
     }
     introduction.earlier_relays = earlier_relays(node, client);
-    send(node, call, &RelayFrame::Client(introduction));
+    node.send(call, &Frame::RelayedClient(introduction));
 }
 
 /// Completes the relay, and starts forwarding frames between the client and the destination.
@@ -279,7 +277,7 @@ fn join(node: &mut Node, call: LinkId, server: RelayTarget, client: LinkId) {
     if node.links.link(client).is_none() {
         return node.close(call);
     }
-    send(node, client, &RelayFrame::Granted);
+    node.respond(client, ClientResponse::RelayGranted);
     for (id, other) in [(call, client), (client, call)] {
         node.links.set_stage(id, LinkStage::Relay(RelayStage::Forwarding { server, other }));
     }
@@ -346,8 +344,4 @@ fn decline(node: &mut Node, id: LinkId, reason: &str) {
         node.send(id, &Frame::Refusal(Refusal { reason: RefusalReason::Busy, detail }));
         node.close(id);
     }
-}
-
-pub(super) fn send(node: &mut Node, id: LinkId, frame: &RelayFrame) {
-    node.push(Output::Send(id, frame.encode()));
 }

@@ -4,12 +4,13 @@
 //! connection has that client's permissions and limits. Only a member may introduce a client, unless this
 //! server has no cluster yet.
 
+use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Hello, MAGIC, RefusalReason, Role};
-use atomix_protocol::relay::{MOST_RELAYS, RelayFrame};
+use atomix_protocol::relay::MOST_RELAYS;
 use atomix_protocol::{LinkId, Member, ServerId};
 use bytes::Bytes;
 
-use super::{identity, old_peers, relay};
+use super::{identity, old_peers};
 use crate::admission::origin::{Origin, TransportIdentity};
 use crate::admission::{access, limits};
 use crate::node::Node;
@@ -36,7 +37,7 @@ pub(super) fn on_hello(node: &mut Node, id: LinkId, hello: &Hello) {
         node.release_connection(id);
     }
     node.links.set_stage(id, LinkStage::Relay(RelayStage::AwaitingIntroduction { by }));
-    relay::send(node, id, &RelayFrame::Hello(identity::hello(node, Role::Peer)));
+    node.send(id, &Frame::RelayHello(identity::hello(node, Role::Peer)));
 }
 
 /// Returns whether a handshake comes from a server without a cluster.
@@ -49,7 +50,7 @@ pub(super) fn is_newcomer(hello: &Hello) -> bool {
 /// The client's details replace everything that was known about the other end of the connection, including
 /// the relay's own token.
 pub(super) fn on_introduction(node: &mut Node, id: LinkId, by: Option<ServerId>, bytes: &Bytes) {
-    let Some(RelayFrame::Client(client)) = RelayFrame::decode(bytes) else {
+    let Ok(Frame::RelayedClient(client)) = Frame::decode(bytes) else {
         return node.reject(id, "the relay did not identify its client".into());
     };
     let Some(link) = node.links.link_mut(id) else { return };

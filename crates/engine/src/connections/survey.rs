@@ -9,6 +9,7 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
+use atomix_protocol::codec::Frame;
 use atomix_protocol::nameplate::Nameplate;
 use atomix_protocol::status::Status;
 use atomix_protocol::{Address, ClusterId, LinkId, LocalTime};
@@ -128,9 +129,8 @@ pub(crate) fn on_answer(node: &mut Node, id: LinkId, bytes: &Bytes) {
     let link = node.links.link(id).filter(|link| link.origin.fits(None, None));
     let seed = link.and_then(|link| link.dialed.clone());
     node.close(id);
-    let (Some(seed), Some(plate), Some(own)) = (seed, Nameplate::decode(bytes), own_cluster(node)) else {
-        return;
-    };
+    let Ok(Frame::Nameplate(plate)) = Frame::decode_first(bytes) else { return };
+    let (Some(seed), Some(own)) = (seed, own_cluster(node)) else { return };
     node.survey.unanswered.remove(&seed);
     successors::on_nameplate(node, &seed, &plate);
     if plate.cluster.is_some_and(|theirs| theirs != own || naming::differs(node, &plate)) {

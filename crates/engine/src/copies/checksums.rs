@@ -7,6 +7,7 @@
 use core::time::Duration;
 
 use atomix_protocol::comparison::{ChecksumReport, ChecksumRequest, Page};
+use atomix_protocol::server_message::ServerMessage;
 use atomix_protocol::{Index, LocalTime, ServerId};
 
 use crate::node::Node;
@@ -78,7 +79,7 @@ impl Checksums {
         if node.server() == Some(leader) {
             self.own = Some((report, took));
         } else if let Some(&link) = node.peers.outgoing.get(&leader) {
-            node.push(Output::Send(link, report.encode()));
+            node.send_message(link, ServerMessage::ChecksumReport(report));
         }
     }
 }

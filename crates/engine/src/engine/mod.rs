@@ -9,6 +9,7 @@ mod frames;
 mod inspect;
 mod iteration;
 mod postponing;
+mod requests;
 mod runs;
 
 use atomix_protocol::autopilot::Intent;

@@ -6,20 +6,15 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::client::{Attach, ClientRequest};
 use atomix_protocol::codec::Frame;
-use atomix_protocol::comparison::{ChecksumReport, ChecksumRequest};
-use atomix_protocol::upgrade::UpgradeAction;
-use atomix_protocol::{LinkId, SessionId, SessionKey};
+use atomix_protocol::{GroupId, LinkId, SessionId, SessionKey};
 use bytes::Bytes;
 
 use super::Engine;
 use crate::input::Input;
 use crate::leader::Leader;
-use crate::node::Node;
 use crate::node::lending::HasState;
-use crate::node::links::LinkStage;
 
 /// The maximum number of postponed frames. Such frames are rare, because they come only from operators,
 /// joining servers and comparisons of copies.
@@ -60,30 +55,6 @@ impl Postponed {
     }
 }
 
-/// Returns whether a frame must be postponed while the state is lent to a call.
-pub(super) fn waits_for_state(node: &Node, id: LinkId, bytes: &Bytes) -> bool {
-    let is_client = match node.links.stage(id) {
-        Some(LinkStage::Greeting | LinkStage::Relay(_)) => return node.lacks_rules(),
-        stage => matches!(stage, Some(LinkStage::Client(_))),
-    };
-    match Frame::decode(bytes) {
-        Ok(Frame::Request(ClientRequest::Backup(_)) | Frame::Digests(_)) => true,
-        Ok(Frame::Request(ClientRequest::Manage(_))) => node.lacks_rules(),
-        // Only `Join` needs the state. The `Kinds` frame that a joining server sends first is handled
-        // immediately, so the two stay in order.
-        Ok(Frame::Bootstrap(message)) => matches!(message, BootstrapMessage::Join(_)),
-        Ok(_) => false,
-        Err(_) if atomix_protocol::spares::is_mark(bytes) => false,
-        Err(_) if is_client => {
-            node.lacks_rules()
-                || UpgradeAction::decode(bytes).is_some()
-                || atomix_protocol::backup_report::is_frame(bytes)
-                || atomix_protocol::skip::decode(bytes).is_some()
-        }
-        Err(_) => ChecksumRequest::decode(bytes).is_some() || ChecksumReport::decode(bytes).is_some(),
-    }
-}
-
 impl Engine {
     /// Postpones a frame until the call returns.
     ///
@@ -98,6 +69,10 @@ impl Engine {
         } else if self.node.links.peer(id).is_none() {
             self.node.close(id);
         }
+    }
+
+    pub(super) fn postpone_request(&mut self, id: LinkId, request: ClientRequest) {
+        self.postpone_frame(id, &Frame::Request(request).encode(GroupId::DEFAULT));
     }
 
     /// Handles everything that was postponed during the call that just returned.

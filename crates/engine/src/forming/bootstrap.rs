@@ -293,7 +293,7 @@ pub(crate) fn send_messages(node: &mut Node, id: LinkId) {
     if join.is_some() {
         node.send_profile(id);
     } else if are_both_empty && node.options.autopilot.is_some() {
-        node.send_autopilot(id, &Message::Discover(node.options.address.clone()));
+        node.send_autopilot(id, Message::Discover(node.options.address.clone()));
     }
     for message in message.into_iter().chain(join) {
         node.send(id, &Frame::Bootstrap(message));

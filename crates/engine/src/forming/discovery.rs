@@ -76,7 +76,7 @@ impl Forming {
             expects_cluster: expects_cluster(node) || self.called_by().is_some(),
             known: known.into_iter().cloned().collect(),
         };
-        node.send_autopilot(id, &Message::Discovered(discovery));
+        node.send_autopilot(id, Message::Discovered(discovery));
         if is_new {
             self.discover(node);
         }

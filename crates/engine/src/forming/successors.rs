@@ -44,6 +44,6 @@ pub(crate) fn on_nameplate(node: &mut Node, seed: &Address, plate: &Nameplate) {
 fn invite(node: &mut Node, id: LinkId, plate: &Nameplate) {
     if matches!(node.links.stage(id), Some(LinkStage::Forming(hello)) if Some(hello.boot_nonce) == plate.process)
     {
-        node.send_autopilot(id, &Message::Discover(node.options.address.clone()));
+        node.send_autopilot(id, Message::Discover(node.options.address.clone()));
     }
 }

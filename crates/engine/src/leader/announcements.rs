@@ -3,13 +3,13 @@
 use core::time::Duration;
 use std::collections::BTreeSet;
 
+use atomix_protocol::client::ClientResponse;
 use atomix_protocol::spares::Announcement;
 use atomix_protocol::{LinkId, LocalTime};
 
 use super::Leader;
 use crate::connections::spares;
 use crate::node::Node;
-use crate::output::Output;
 
 /// The maximum number of announcements in one batch. Each costs a system call, and sending thousands at once
 /// would delay heartbeats.
@@ -46,10 +46,9 @@ impl Leader {
             return;
         }
         let Announcements { links, next_at } = &mut self.announcements;
-        let frame = Announcement { term: self.term }.encode();
         for id in core::iter::from_fn(|| links.pop_first()).take(PER_ITERATION) {
             if spares::is_idle(node, id) {
-                node.push(Output::Send(id, frame.clone()));
+                node.respond(id, ClientResponse::Announcement(Announcement { term: self.term }));
             }
         }
         *next_at = node.now + PAUSE;

@@ -5,17 +5,17 @@
 //! its keep-alives, and it expires after its timeout (L19).
 
 use atomix_protocol::client::Attach;
+use atomix_protocol::client::ClientResponse;
 use atomix_protocol::expulsion::Expelled;
 use atomix_protocol::{LinkId, SessionId};
 
 use crate::node::Node;
 use crate::node::lending::HasState;
-use crate::output::Output;
 
 /// If the session was expelled, sends its client the reason, closes the connection and returns `true`.
 pub(super) fn tell(node: &mut Node, state: HasState, id: LinkId, session: SessionId) -> bool {
     let Some(reason) = node.machine.get(state).expulsion(session) else { return false };
-    node.push(Output::Send(id, Expelled::new(session, reason).encode()));
+    node.respond(id, ClientResponse::Expelled(Expelled::new(session, reason)));
     node.close(id);
     true
 }

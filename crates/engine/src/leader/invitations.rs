@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use atomix_protocol::client::ClientResponse;
+use atomix_protocol::codec::Frame;
 use atomix_protocol::spares::Invitation;
-use atomix_protocol::{Address, MemberKind, ServerId, SessionId};
+use atomix_protocol::{Address, GroupId, MemberKind, ServerId, SessionId};
 use bytes::Bytes;
 
 use super::Leader;
@@ -55,7 +57,8 @@ impl Leader {
         if has_other_size || voters != current.voters {
             let invitations = &mut self.invitations;
             invitations.current = Invitation { term: self.term, sessions, voters };
-            invitations.frame = invitations.current.encode();
+            let response = ClientResponse::Invitation(invitations.current.clone());
+            invitations.frame = Frame::Response(response).encode(GroupId::DEFAULT);
             invitations.version += 1;
         }
     }

@@ -4,6 +4,8 @@
 //! A new cluster skips to a number that comes from its leader's clock, and an import asks for a skip past the
 //! exported cluster's numbers.
 
+use atomix_protocol::client::ClientRequest;
+use atomix_protocol::codec::Frame;
 use atomix_protocol::feature::{Feature, is_feature, is_record};
 use atomix_protocol::skip::{self, Skip};
 use atomix_protocol::{Index, LinkId};
@@ -14,7 +16,6 @@ use super::Leader;
 use crate::admission::sessions::millis;
 use crate::node::Node;
 use crate::node::lending::HasState;
-use crate::output::Output;
 use crate::reports::audit;
 
 /// Returns the number that a new cluster must skip past while it enables the levels in `raised`. Returns
@@ -45,7 +46,7 @@ impl Leader {
             }
             audit::report(node, link, "skip", format!("past the number {past}"), "begun".into());
         }
-        node.push(Output::Send(link, skip::frame(if is_possible { past } else { Index::ZERO })));
+        node.send(link, &Frame::Request(ClientRequest::Skip(if is_possible { past } else { Index::ZERO })));
     }
 
     /// Proposes an entry after which all numbers are above `past`, unless they will be anyway.

@@ -7,6 +7,7 @@
 use core::time::Duration;
 use std::collections::VecDeque;
 
+use atomix_protocol::client::ClientResponse;
 use atomix_protocol::feature::{is_feature, is_record};
 use atomix_protocol::upgrade::{UpgradeAction, UpgradeStatus};
 use atomix_protocol::{ClusterTime, Index, LinkId};
@@ -17,7 +18,7 @@ use super::{Leader, skips};
 use crate::node::Node;
 use crate::node::holds::{self, BEGUN, ENDED, LoggedHold};
 use crate::node::lending::HasState;
-use crate::output::{Notice, Output};
+use crate::output::Notice;
 use crate::reports::audit;
 
 /// A hold with this length, in milliseconds, isn't a real hold. It records in the log that the leader decided
@@ -110,7 +111,7 @@ impl Leader {
             if let Some(Notice::UpgradeFinished(levels)) = &notice {
                 status.switched_on.clone_from(levels);
             }
-            node.push(Output::Send(link, status.encode()));
+            node.respond(link, ClientResponse::Upgrade(status.into()));
         }
         if let Some(notice) = notice {
             node.notice(notice);

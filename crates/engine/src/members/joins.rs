@@ -36,10 +36,10 @@ impl Members {
         let is_full = members + change.add.len() > limits::MEMBERS + change.remove.len();
         let avoids_persistent = node.links.link(id).is_some_and(|link| link.avoids_persistent);
         if avoids_persistent && !change.add.is_empty() && mixed_disks::is_all_persistent(node) {
-            node.send_autopilot(id, &Message::AllPersistent);
+            node.send_autopilot(id, Message::AllPersistent);
         } else if let Some(leader) = node.server().filter(|_| has_seeds && is_full) {
             node.roster.last_full_rejection = Some(node.now);
-            node.send_autopilot(id, &Message::ListIsFull(leader));
+            node.send_autopilot(id, Message::ListIsFull(leader));
         } else if self.waiting_on(id) == 0 {
             self.request(node, change, Purpose::Join { link: id, address: joining.peer_address });
         }

@@ -4,11 +4,11 @@
 //! same frame says which disks are persistent (U9).
 
 use atomix_protocol::autopilot::{Disks, Intent, Message, Profile};
+use atomix_protocol::server_message::ServerMessage;
 use atomix_protocol::{Configuration, LinkId, ServerId, limits};
 
 use super::Node;
 use crate::autopilot::policy::{Disk, Margin};
-use crate::output::Output;
 
 impl Node {
     /// Returns this server's profile, if it was started from seeds.
@@ -24,12 +24,12 @@ impl Node {
         let lasting = others.filter(|member| self.disk_of(*member) == Disk::Persistent).collect();
         let allows_mixed = self.options.autopilot.as_ref().map(|settings| settings.mixed_disks);
         let disks = Disks { is_ephemeral: self.has_ephemeral_disk(), lasting, allows_mixed };
-        self.push(Output::Send(id, disks.encode_behind(profile)));
+        self.send_autopilot(id, Message::Profile(profile, Some(disks)));
     }
 
     /// Sends a message about automatic roles.
-    pub(crate) fn send_autopilot(&mut self, id: LinkId, message: &Message) {
-        self.push(Output::Send(id, message.encode()));
+    pub(crate) fn send_autopilot(&mut self, id: LinkId, message: Message) {
+        self.send_message(id, ServerMessage::Autopilot(message));
     }
 
     /// Records another server's profile, or that it has none. Any process can claim an ID that isn't in the

@@ -7,6 +7,7 @@ use atomix_protocol::codec::{Frame, FrameBuffer};
 use atomix_protocol::handshake::{Refusal, RefusalReason};
 use atomix_protocol::overview::ClientInfo;
 use atomix_protocol::peer::PeerMessage;
+use atomix_protocol::server_message::ServerMessage;
 use atomix_protocol::{LinkId, ServerId, SessionId};
 use bytes::Bytes;
 
@@ -57,6 +58,11 @@ impl Node {
         };
         self.push(Output::Send(link, bytes.clone()));
         self.outgoing.last_message = Some((frame, bytes));
+    }
+
+    /// Sends a message that isn't part of Raft to the server on a connection.
+    pub(crate) fn send_message(&mut self, id: LinkId, message: ServerMessage) {
+        self.send(id, &Frame::Server(message));
     }
 
     pub(crate) fn respond(&mut self, id: LinkId, response: ClientResponse) {

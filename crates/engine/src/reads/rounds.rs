@@ -7,13 +7,13 @@
 use core::mem;
 
 use atomix_protocol::read_index::{ReadIndexReply, ReadIndexRequest};
+use atomix_protocol::server_message::ServerMessage;
 use atomix_protocol::{Index, LinkId};
 
 use super::Reads;
 use super::waiting::Round;
 use crate::leader::Leader;
 use crate::node::Node;
-use crate::output::Output;
 
 /// The maximum number of read index requests that a follower has outstanding. Additional reads are batched
 /// into the next request, so the leader's work doesn't grow with the follower's load.
@@ -79,7 +79,7 @@ impl Reads {
             return self.fail_round(node, round);
         };
         let request = ReadIndexRequest { number: self.waiting.next_number(), commit: raft.commit_index() };
-        node.push(Output::Send(id, request.encode()));
+        node.send_message(id, ServerMessage::ReadIndexRequest(request));
         self.waiting.rounds.insert(request.number, round);
     }
 
@@ -152,6 +152,6 @@ impl Reads {
 
 fn reply(node: &mut Node, id: LinkId, number: u64, index: Option<Index>) {
     if node.links.link(id).is_some() {
-        node.push(Output::Send(id, ReadIndexReply { number, index }.encode()));
+        node.send_message(id, ServerMessage::ReadIndexReply(ReadIndexReply { number, index }));
     }
 }

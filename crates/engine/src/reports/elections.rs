@@ -8,12 +8,11 @@ use core::time::Duration;
 use std::collections::VecDeque;
 
 use atomix_protocol::election::{ElectionCause, Resignation};
+use atomix_protocol::server_message::ServerMessage;
 use atomix_protocol::{LinkId, LocalTime, ServerId, Term};
 use atomix_raft::Raft;
-use bytes::Bytes;
 
 use crate::node::Node;
-use crate::output::Output;
 
 /// How long an election counts as recent.
 const RECENT: Duration = Duration::from_mins(10);
@@ -62,7 +61,7 @@ impl Elections {
         [("recent_elections".into(), all as u64)].into_iter().chain(by_cause)
     }
 
-    fn on_resignation(&mut self, now: LocalTime, resignation: Resignation) {
+    pub(crate) fn on_resignation(&mut self, now: LocalTime, resignation: Resignation) {
         self.resignation = Some((resignation, now));
         // The successor's vote request uses another connection, so it may have arrived before the
         // resignation. If so, correct the cause that was recorded.
@@ -136,15 +135,6 @@ fn announce(node: &mut Node, resignation: Resignation) {
     node.elections.on_resignation(node.now, resignation);
     let links: Vec<LinkId> = node.peers.outgoing.values().copied().collect();
     for link in links {
-        node.push(Output::Send(link, resignation.encode()));
+        node.send_message(link, ServerMessage::Resignation(resignation));
     }
-}
-
-/// Handles a frame if it is a resignation from a member. Returns `false` for any other frame.
-pub(crate) fn on_frame(node: &mut Node, id: LinkId, bytes: &Bytes) -> bool {
-    let Some(resignation) = node.links.peer(id).and_then(|_| Resignation::decode(bytes)) else {
-        return false;
-    };
-    node.elections.on_resignation(node.now, resignation);
-    true
 }

@@ -12,6 +12,7 @@ use atomix_protocol::overview::{
     ClientInfo, Elapsed, ListParticipants, ListSessions, MOST_AWAITED, Page, Participant, Position, Role,
     Selection, SessionSummary,
 };
+use atomix_protocol::server_message::ServerMessage;
 use atomix_protocol::{ClusterTime, Index, LinkId, SessionId};
 use atomix_session::{Action, Participation, ResourceParticipants, Since};
 use bytes::Bytes;
@@ -20,7 +21,6 @@ use crate::admission::access;
 use crate::leader::Leader;
 use crate::node::Node;
 use crate::node::lending::HasState;
-use crate::output::Output;
 
 /// The size at which a page of results ends, in bytes.
 const PAGE_BYTES: usize = 1 << 20;
@@ -257,9 +257,9 @@ fn row_bytes(client: &ClientInfo) -> usize {
 
 /// Stores what the client on connection `id` reports about itself, for use in its session's description
 /// (S16).
-pub(crate) fn on_introduction(node: &mut Node, id: LinkId, introduction: Introduction) {
+pub(crate) fn on_introduction(node: &mut Node, id: LinkId, introduction: Box<Introduction>) {
     if let Some(client) = node.links.client_mut(id) {
-        client.introduction = Some(Box::new(introduction));
+        client.introduction = Some(introduction);
     }
 }
 
@@ -278,5 +278,5 @@ pub(crate) fn report_queries(node: &mut Node, leader: Option<&mut Leader>, count
     }
     let leader = node.raft.as_ref().and_then(|raft| raft.leader());
     let Some(id) = leader.and_then(|leader| node.peers.outgoing.get(&leader).copied()) else { return };
-    node.push(Output::Send(id, count.encode()));
+    node.send_message(id, ServerMessage::QueryCount(count));
 }

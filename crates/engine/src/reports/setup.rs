@@ -4,22 +4,16 @@ use std::collections::BTreeMap;
 
 use atomix_protocol::LinkId;
 use atomix_protocol::access::Limit;
+use atomix_protocol::client::ClientResponse;
 use atomix_protocol::setup::Setup;
-use atomix_session::Action;
 
-use crate::admission::access;
 use crate::autopilot;
 use crate::members::presence::Presences;
 use crate::node::Node;
 use crate::options::Options;
-use crate::output::Output;
 
-/// Responds to a `Setup` request. This requires the `manage` permission, because the settings list the
-/// superusers.
+/// Responds to a `Setup` request.
 pub(crate) fn on_request(node: &mut Node, presences: &Presences, id: LinkId) {
-    if let Err(denial) = access::authorize(node, id, Action::Manage) {
-        return access::deny(node, id, denial);
-    }
     let mut setup = Setup::default();
     setup.version = env!("CARGO_PKG_VERSION").into();
     setup.levels = node.levels.own.clone();
@@ -40,7 +34,7 @@ pub(crate) fn on_request(node: &mut Node, presences: &Presences, id: LinkId) {
     if node.rules().is_none() {
         setup.settings.remove("superuser");
     }
-    node.push(Output::Send(id, setup.encode()));
+    node.respond(id, ClientResponse::Setup(setup.into()));
 }
 
 /// Returns the settings that should be the same on all servers. If they differ, the cluster's behavior

@@ -6,15 +6,15 @@
 
 use core::time::Duration;
 
+use atomix_protocol::client::ClientRequest;
+use atomix_protocol::codec::Frame;
 use atomix_protocol::feature::Record;
 use atomix_protocol::session::{RaiseLevel, SessionEntry};
-use atomix_protocol::{ClusterTime, LinkId, backup_report};
-use atomix_session::{Action, Levels};
+use atomix_protocol::{ClusterTime, LinkId};
+use atomix_session::Levels;
 
-use crate::admission::access;
 use crate::disk;
 use crate::node::Node;
-use crate::output::Output;
 use crate::reports::audit;
 
 const MINUTE_MS: u64 = 60_000;
@@ -42,9 +42,6 @@ pub(crate) fn age(node: &Node) -> Option<Duration> {
 
 /// Handles a client's report that its backup is complete, by logging the current time.
 pub(crate) fn on_report(node: &mut Node, link: LinkId) {
-    if let Err(denial) = access::authorize(node, link, Action::Manage) {
-        return access::deny(node, link, denial);
-    }
     let Some((raft, decided_in)) = node.raft.as_ref().zip(node.leads_in).filter(|_| node.is_established())
     else {
         return node.respond(link, node.not_leader());
@@ -63,7 +60,7 @@ pub(crate) fn on_report(node: &mut Node, link: LinkId) {
         "done"
     };
     audit::report(node, link, "backup-report", "/".into(), result.into());
-    node.push(Output::Send(link, backup_report::frame()));
+    node.send(link, &Frame::Request(ClientRequest::BackupReport));
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use atomix_protocol::envelope::{DeleteResource, Envelope};
 use atomix_protocol::handshake::{Hello, RefusalReason};
 
 use atomix_protocol::question::{Delivered, FindKind, List};
+use atomix_protocol::relay::Destination;
 use atomix_protocol::{ClientId, DecodeError, Index, InstanceId};
 use atomix_resource::Resource;
 use atomix_resource::permissions::op::{Add as AddRules, AddToken, RemoveToken};
@@ -30,13 +31,12 @@ fn denied(denial: Denial) -> Frame {
 
 /// Returns one frame of each kind that the decoder knows. So a new kind is a part of these tests at once.
 fn every_kind() -> Vec<Frame> {
-    let decode = |kind: u8, zeros: u8| {
-        Frame::decode(&[vec![kind, 0, 0, 0, 0, zeros, 0, 0, 0], vec![0; zeros.into()]].concat().into())
+    let decode = |kind: u8, length: u8, fill: u8| {
+        Frame::decode(&[vec![kind, 0, 0, 0, 0, length, 0, 0, 0], vec![fill; length.into()]].concat().into())
     };
-    let known = (0..=u8::MAX).filter(|kind| decode(*kind, 0) != Err(DecodeError::UnknownKind(*kind)));
-    known
-        .map(|kind| (0..100).find_map(|zeros| decode(kind, zeros).ok()).expect("zeros are a header"))
-        .collect()
+    let known = (0..=u8::MAX).filter(|kind| decode(*kind, 0, 0) != Err(DecodeError::UnknownKind(*kind)));
+    let sample = |kind| (0..100).find_map(|length| decode(kind, length, 0).or(decode(kind, length, 1)).ok());
+    known.map(|kind| sample(kind).expect("zeros or ones are a header")).collect()
 }
 
 // Threat: A client does what it may not.
@@ -74,8 +74,11 @@ fn a1_only_a_manager_of_all_paths_manages_the_cluster() {
         use ClientRequest as Asked;
         let Frame::Request(request) = &frame else { continue };
         let manages = match request {
-            Asked::Manage(_) | Asked::Backup(_) => true,
+            Asked::Manage(_) | Asked::Backup(_) | Asked::BackupReport => true,
+            Asked::Setup | Asked::Upgrade(_) | Asked::Skip(_) => true,
+            Asked::Relay(to) => matches!(to, Destination::Newcomer(_)),
             Asked::Seen(_) | Asked::Open(_) | Asked::Attach(_) | Asked::Status | Asked::Counters => false,
+            Asked::Introduction(_) | Asked::Spare => false,
             Asked::Command(_)
             | Asked::Query(..)
             | Asked::KeepAlive(_)

@@ -115,11 +115,11 @@ fn u8_a_status_omits_the_address_of_an_original_unless_the_client_compares_names
     let plate = Nameplate { name: Some("shop".into()), ..Nameplate::default() };
     let mut server = SingleServer::with(on_disk(3), Vec::new(), DRILL);
     let original = server.dialed(&address(1));
-    server.hear_bytes(original, &plate.encode());
+    server.hear(original, &Frame::Nameplate(plate));
     for (compares, expected) in [(false, ""), (true, "server-2")] {
         let link = server.accept();
         if compares {
-            server.hear_bytes(link, &Nameplate::default().encode());
+            server.hear(link, &Frame::Nameplate(Nameplate::default()));
         }
         server.hear(link, &Frame::Hello(client(None)));
         server.outputs.clear();

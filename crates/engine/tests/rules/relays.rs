@@ -8,7 +8,7 @@ use atomix_protocol::access::{AccessToken, Denial, Limit, Right};
 use atomix_protocol::client::{ClientRequest, ClientResponse, Consistency, ManageAction};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Hello, OLDEST_LEVEL};
-use atomix_protocol::relay::{Destination, RelayFrame, RelayedClient};
+use atomix_protocol::relay::{Destination, RelayedClient};
 use atomix_protocol::{BootNonce, ClusterId, LinkId, MemberKind};
 use atomix_resource::Resource;
 use atomix_resource::permissions::op::RemoveToken;
@@ -47,7 +47,7 @@ impl SingleServer {
     }
 
     fn last_frame(&self, link: LinkId) -> Frame {
-        Frame::decode(&self.sent_bytes(link).pop().expect("a frame")).expect("no frame of a relay")
+        self.sent(link).pop().expect("a frame")
     }
 
     fn accept_from(&mut self, name: Option<&str>, remote: &str) -> LinkId {
@@ -66,11 +66,11 @@ impl SingleServer {
     /// Returns a link on which a relay has introduced a client.
     fn introduced(&mut self, relay: Option<&str>, name: Option<&str>, remote: &str) -> LinkId {
         let link = self.accept_from(relay, "relay:1");
-        self.hear_bytes(link, &RelayFrame::Hello(peer(2)).encode());
+        self.hear(link, &Frame::RelayHello(peer(2)));
         let mut client = RelayedClient::default();
         client.peer = name.map(Into::into);
         client.remote = remote.into();
-        self.hear_bytes(link, &RelayFrame::Client(client).encode());
+        self.hear(link, &Frame::RelayedClient(client));
         link
     }
 
@@ -78,7 +78,7 @@ impl SingleServer {
     fn asked_for(&mut self, member: &str) -> LinkId {
         let link = self.accept_from(Some(&certificate("billing")), "far:7");
         self.hear(link, &Frame::Hello(client(None)));
-        self.hear_bytes(link, &RelayFrame::Request(Destination::Member(member.into())).encode());
+        self.ask(link, ClientRequest::Relay(Destination::Member(member.into())));
         link
     }
 
@@ -297,7 +297,7 @@ fn a8_only_a_member_speaks_for_a_client() {
         let mut rig = SingleServer::member(3);
         rig.meet_second(member);
         let link = rig.accept_from(caller, "host:1");
-        rig.hear_bytes(link, &RelayFrame::Hello(hello.clone()).encode());
+        rig.hear(link, &Frame::RelayHello(hello.clone()));
         assert_eq!(!rig.is_closed(link), passes, "wrong verdict on {caller:?} with {hello:?}");
         assert!(!rig.engine.is_member_link(link));
     }
@@ -315,15 +315,15 @@ fn a8_an_introduction_gives_no_more_than_the_relay_can_know() {
         rig.hear(link, &frame);
         assert!(rig.is_closed(link), "{frame:?}");
     }
-    let introduction = RelayFrame::Client(RelayedClient::default());
-    for frame in [RelayFrame::Hello(peer(2)), introduction.clone()] {
+    let introduction = Frame::RelayedClient(RelayedClient::default());
+    for frame in [Frame::RelayHello(peer(2)), introduction.clone()] {
         for link in [rig.introduced(None, None, "a:1"), rig.greeted_by(client(None))] {
-            rig.hear_bytes(link, &frame.encode());
+            rig.hear(link, &frame);
             assert!(rig.is_closed(link), "{frame:?}");
         }
     }
     let link = rig.accept();
-    rig.hear_bytes(link, &introduction.encode());
+    rig.hear(link, &introduction);
     assert!(rig.is_closed(link));
 }
 
@@ -355,9 +355,9 @@ fn a8_a_server_relays_only_to_members() {
         let call = rig.dialed(&address(2));
         assert_eq!(rig.engine.link_use(call), LinkUse::Relaying, "a client's frames overtake other clients'");
         rig.step(Input::Identified(call, Origin::new(Some(name), "")));
-        rig.hear_bytes(call, &RelayFrame::Hello(hello).encode());
-        let introduced = rig.sent_bytes(call).iter().find_map(|bytes| match RelayFrame::decode(bytes) {
-            Some(RelayFrame::Client(client)) => Some((client.peer, client.remote)),
+        rig.hear(call, &Frame::RelayHello(hello));
+        let introduced = rig.sent(call).into_iter().find_map(|frame| match frame {
+            Frame::RelayedClient(client) => Some((client.peer, client.remote)),
             _ => None,
         });
         assert_eq!(introduced, passes.then(|| (Some(certificate("billing")), "far:7".into())), "{name}");
@@ -382,14 +382,14 @@ fn a8_calls_to_one_member_are_limited_and_end_in_time() {
 #[test]
 fn a8_a_link_with_a_session_is_not_relayed() {
     let (mut rig, link, _) = leader();
-    let request = RelayFrame::Request(Destination::Leader).encode();
-    rig.hear_bytes(link, &request);
+    let request = Frame::Request(ClientRequest::Relay(Destination::Leader));
+    rig.hear(link, &request);
     assert!(rig.is_closed(link));
 
     // The destination itself serves the client, after another handshake.
     let link = rig.greeted_by(client(None));
-    rig.hear_bytes(link, &request);
-    assert_eq!(rig.sent_bytes(link).pop(), Some(RelayFrame::Granted.encode()));
+    rig.hear(link, &request);
+    assert_eq!(rig.last_frame(link), Frame::Response(ClientResponse::RelayGranted));
     rig.hear(link, &Frame::Hello(client(None)));
     rig.ask(link, ClientRequest::Status);
     assert!(matches!(rig.last_frame(link), Frame::Response(ClientResponse::Status(_))));
@@ -438,11 +438,11 @@ fn a8_a_new_server_gets_no_token_and_must_have_no_cluster() {
         let link = rig.accept_from(Some(SECOND_SERVER.replace('2', "1").as_str()), "far:7");
         rig.hear(link, &Frame::Token(AccessToken::new("secret")));
         rig.hear(link, &Frame::Hello(client(None)));
-        rig.hear_bytes(link, &RelayFrame::Request(Destination::Newcomer(address(4))).encode());
+        rig.ask(link, ClientRequest::Relay(Destination::Newcomer(address(4))));
         let call = rig.dialed(&address(4));
-        rig.hear_bytes(call, &RelayFrame::Hello(hello).encode());
-        let token = rig.sent_bytes(call).iter().find_map(|bytes| match RelayFrame::decode(bytes) {
-            Some(RelayFrame::Client(client)) => Some(client.token),
+        rig.hear(call, &Frame::RelayHello(hello));
+        let token = rig.sent(call).into_iter().find_map(|frame| match frame {
+            Frame::RelayedClient(client) => Some(client.token),
             _ => None,
         });
         assert_eq!(token, passes.then_some(None));
@@ -455,7 +455,7 @@ fn a8_a_server_with_old_rules_calls_no_new_server() {
     let mut rig = SingleServer::member(3);
     let dials = rig.dials();
     let link = rig.greeted_by(client(None));
-    rig.hear_bytes(link, &RelayFrame::Request(Destination::Newcomer(address(4))).encode());
+    rig.ask(link, ClientRequest::Relay(Destination::Newcomer(address(4))));
     assert!(rig.is_closed(link) && rig.dials() == dials);
 }
 
@@ -520,6 +520,6 @@ fn i5_an_old_client_is_rejected_also_through_a_relay() {
 fn i5_an_empty_server_rejects_an_old_relay() {
     let mut rig = SingleServer::empty(3);
     let link = rig.accept();
-    rig.hear_bytes(link, &RelayFrame::Hello(Hello { feature_level: OLDEST_LEVEL - 1, ..peer(2) }).encode());
+    rig.hear(link, &Frame::RelayHello(Hello { feature_level: OLDEST_LEVEL - 1, ..peer(2) }));
     assert!(matches!(rig.last_frame(link), Frame::Refusal(refusal) if refusal.detail.contains("0.1.5")));
 }

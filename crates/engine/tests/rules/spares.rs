@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use atomix_engine::Input;
 use atomix_protocol::access::{Denial, Limit, Right};
+use atomix_protocol::client::{ClientRequest, ClientResponse};
 use atomix_protocol::codec::Frame;
-use atomix_protocol::{LinkId, spares};
+use atomix_protocol::{GroupId, LinkId};
 use atomix_resource::permissions::op::RemoveToken;
 use atomix_session::SessionState;
 
@@ -118,7 +119,7 @@ fn s18_spares_give_way_at_the_limit_of_all_connections() {
         SingleServer::with(on_disk(3), list, |options| options.limits = [(Limit::AllConnections, 20)].into());
     let marked = [(); 20].map(|()| {
         let link = rig.greeted_by(client(None));
-        rig.hear_bytes(link, &spares::mark());
+        rig.ask(link, ClientRequest::Spare);
         link
     });
     let open =
@@ -138,12 +139,17 @@ fn s18_spares_give_way_at_the_limit_of_their_client() {
     let mut marked = Vec::new();
     for name in ["a", "a", "a", "b"] {
         let (link, _) = world.exchange(Some(&certificate(name)), &hello);
-        world.step(leader, Input::Frames(link, vec![spares::mark()]));
+        world.step(
+            leader,
+            Input::Frames(link, vec![Frame::Request(ClientRequest::Spare).encode(GroupId::DEFAULT)]),
+        );
         marked.push(link);
     }
     // The leader announces itself on a spare, even long after its election.
     world.run(Duration::from_millis(10));
-    let announced = world.heard.extract_if(.., |(.., bytes)| spares::Announcement::decode(bytes).is_some());
+    let announced = world.heard.extract_if(.., |(.., bytes)| {
+        matches!(Frame::decode(bytes), Ok(Frame::Response(ClientResponse::Announcement(_))))
+    });
     assert_eq!(announced.count(), marked.len());
     let accepted = (0..10).filter(|_| is_accepted(&world.exchange(Some(&certificate("a")), &hello).1));
     assert_eq!(accepted.count(), 8);

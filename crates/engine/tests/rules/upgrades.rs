@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use atomix_engine::{Input, Notice, StopReason, replay};
+use atomix_engine::{Notice, StopReason, replay};
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::change::NewMember;
+use atomix_protocol::client::{ClientRequest, ClientResponse};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Hello, OLDEST_LEVEL, RefusalReason, Role};
 use atomix_protocol::session::{RaiseLevel, SessionEntry};
@@ -39,12 +40,15 @@ fn deploy(world: &mut World, servers: impl IntoIterator<Item = usize>, program: 
 }
 
 fn ask(world: &mut World, action: UpgradeAction) -> UpgradeStatus {
-    let leader = world.leader().expect("a leader");
-    let (link, _) = world.exchange(None, &[Frame::Hello(client(None))]);
-    world.step(leader, Input::Frames(link, vec![action.encode()]));
-    world.run(Duration::from_millis(100));
-    let mut heard = world.heard.drain(..).filter(|(_, to, _)| *to == link);
-    heard.find_map(|(.., frame)| UpgradeStatus::decode(&frame)).expect("an answer")
+    let request = Frame::Request(ClientRequest::Upgrade(action));
+    let (link, mut heard) = world.exchange(None, &[Frame::Hello(client(None)), request]);
+    world.run(Duration::from_millis(90));
+    let later = world.heard.drain(..).filter(|(_, to, _)| *to == link);
+    heard.extend(later.map(|(.., frame)| Frame::decode(&frame).expect("a frame")));
+    match heard.pop() {
+        Some(Frame::Response(ClientResponse::Upgrade(status))) => *status,
+        other => panic!("{other:?}"),
+    }
 }
 
 fn finishes(world: &World) -> usize {

@@ -6,7 +6,7 @@ use atomix_engine::{Options, Recovered, StateLoader};
 use atomix_host::System;
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Hello, Role};
-use atomix_protocol::relay::{RelayFrame, RelayedClient};
+use atomix_protocol::relay::RelayedClient;
 use atomix_protocol::{
     Address, BootNonce, ClusterId, Configuration, GroupId, Identity, Incarnation, Member, MemberKind,
     ServerId,
@@ -44,8 +44,8 @@ async fn a8_every_link_but_a_members_stays_within_the_share_of_clients() {
     let client = Hello::of_client(Some(CLUSTER), BootNonce(9));
     let member =
         Hello { role: Role::Peer, server: Some(ServerId(2)), incarnation: Incarnation(2), ..client.clone() };
-    let relay = RelayFrame::Hello(member.clone()).encode();
-    let introduction = RelayFrame::Client(RelayedClient::default()).encode();
+    let relay = Frame::RelayHello(member.clone()).encode(GroupId::DEFAULT);
+    let introduction = Frame::RelayedClient(RelayedClient::default()).encode(GroupId::DEFAULT);
     let [client, member] = [client, member].map(|hello| Frame::Hello(hello).encode(GroupId::DEFAULT));
     let ping = Frame::Ping(0).encode(GroupId::DEFAULT);
 

@@ -12,6 +12,7 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use atomix_protocol::comparison::{ChecksumReport, ChecksumRequest};
+use atomix_protocol::server_message::ServerMessage;
 use atomix_protocol::{Index, LocalTime, MemberKind, ResourceId, ServerId};
 
 use self::verdict::Verdict;
@@ -19,7 +20,7 @@ use super::Leader;
 use crate::copies::checksums::Checksums;
 use crate::node::Node;
 use crate::node::lending::HasState;
-use crate::output::{Notice, Output};
+use crate::output::Notice;
 
 /// The maximum delay between an election and the new leader's first pass.
 const SHORT_INTERVAL: Duration = Duration::from_secs(10);
@@ -128,7 +129,7 @@ impl Leader {
         for link in
             Vec::from_iter(pass.members.iter().filter_map(|member| node.peers.outgoing.get(member).copied()))
         {
-            node.push(Output::Send(link, request.encode()));
+            node.send_message(link, ServerMessage::ChecksumRequest(request.clone()));
         }
         pass.round = Some((index, BTreeMap::new()));
         self.comparison.due = None;

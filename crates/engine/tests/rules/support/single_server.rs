@@ -5,7 +5,6 @@ use std::time::Duration;
 use atomix_engine::{Engine, Input, Options, Output, Recovered, StateLoader};
 use atomix_protocol::client::{ClientRequest, ClientResponse, OpenSession};
 use atomix_protocol::codec::Frame;
-use atomix_protocol::election::Resignation;
 use atomix_protocol::handshake::{Hello, Role};
 use atomix_protocol::session::{CommandHeader, SessionEntry};
 use atomix_protocol::{
@@ -160,7 +159,6 @@ impl SingleServer {
     /// What was sent on a link so far.
     pub(crate) fn sent(&self, link: LinkId) -> Vec<Frame> {
         let frame = |output: &Output| match output {
-            Output::Send(_, bytes) if Resignation::decode(bytes).is_some() => None,
             Output::Send(to, bytes) if *to == link => Some(Frame::decode(bytes).expect("a frame")),
             _ => None,
         };

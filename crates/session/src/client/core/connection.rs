@@ -7,8 +7,6 @@ use atomix_protocol::access::Denial;
 use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, KeepAlive, OpenSession, Seen};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::RefusalReason;
-use atomix_protocol::missing_right::MissingRight;
-use atomix_protocol::spares::{Announcement, Invitation};
 use atomix_protocol::text::brief;
 use atomix_protocol::{Address, ClusterId, GroupId, LinkId, LocalTime, Sequence, relay, too_old};
 use bytes::Bytes;
@@ -121,42 +119,37 @@ impl Core {
         let Some(role) = self.role_of(link) else {
             return self.on_other_link_input(now, &Input::Frame(link, bytes.clone()));
         };
-        if let Some(missing) = MissingRight::decode(bytes) {
+        let frame = Frame::decode(bytes);
+        if let Ok(Frame::Response(ClientResponse::MissingRight(missing))) = &frame {
             return self.on_missing_right(role, missing);
         }
         if role == LinkRole::Main {
             self.note_wait(now);
         }
         let stage = self.link_mut(role).map(|link| link.stage);
-        match (stage, Frame::decode(bytes)) {
+        match (stage, frame) {
             (Some(LinkStage::Handshake), Ok(frame)) => self.on_handshake(now, role, &frame),
-            (Some(LinkStage::Binding | LinkStage::Bound), Ok(Frame::Response(response))) => {
-                self.on_response(now, role, response);
-                self.note_heard(now, role);
-            }
+            (Some(LinkStage::Binding | LinkStage::Bound), Ok(Frame::Response(response))) => match response {
+                ClientResponse::Expelled(expelled) => self.on_expelled(expelled),
+                ClientResponse::Invitation(invitation) if role == LinkRole::Main => {
+                    // Ignore an invitation to open spare connections until the session is attached. If this
+                    // connection was the main connection before, it may still deliver an invitation from an
+                    // earlier term.
+                    if stage == Some(LinkStage::Bound) {
+                        self.on_invitation(now, invitation);
+                    }
+                }
+                // A server that wins two elections in quick succession may announce itself twice.
+                ClientResponse::Announcement(_) => {}
+                response => {
+                    self.on_response(now, role, response);
+                    self.note_heard(now, role);
+                }
+            },
             (Some(LinkStage::Binding | LinkStage::Bound), Ok(Frame::Ping(token))) => {
                 self.send(link, &Frame::Pong(token));
             }
-            (Some(LinkStage::Binding | LinkStage::Bound), Err(_))
-                if let Some(expelled) = atomix_protocol::expulsion::Expelled::decode(bytes) =>
-            {
-                self.on_expelled(expelled);
-            }
-            // Ignore an invitation to open spare connections until the session is attached. If this
-            // connection was the main connection before, it may still deliver an invitation from an earlier
-            // term.
-            (Some(LinkStage::Binding | LinkStage::Bound), Err(_))
-                if role == LinkRole::Main
-                    && let Some(invitation) = Invitation::decode(bytes) =>
-            {
-                if stage == Some(LinkStage::Bound) {
-                    self.on_invitation(now, invitation);
-                }
-            }
-            // A server that wins two elections in quick succession may announce itself twice.
-            (Some(LinkStage::Binding | LinkStage::Bound), Err(_))
-                if Announcement::decode(bytes).is_some() => {}
-            (Some(LinkStage::Relaying), _) => self.on_relay_answer(now, bytes),
+            (Some(LinkStage::Relaying), Ok(frame)) => self.on_relay_answer(now, frame),
             // The frame is malformed, or isn't expected at this stage.
             _ => self.leave(now, role),
         }

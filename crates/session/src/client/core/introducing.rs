@@ -1,8 +1,10 @@
 //! Sends each leader a description of the client, for operators to see (S16).
 
-use atomix_protocol::LinkId;
+use atomix_protocol::client::ClientRequest;
+use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::Hello;
 use atomix_protocol::introduction::Introduction;
+use atomix_protocol::{GroupId, LinkId};
 
 use super::{Core, Output};
 
@@ -11,7 +13,8 @@ impl Core {
     /// address.
     #[must_use]
     pub fn with_introduction(mut self, introduction: &Introduction) -> Self {
-        self.introduction = Some(introduction.bounded().encode());
+        let request = ClientRequest::Introduction(introduction.bounded().into());
+        self.introduction = Some(Frame::Request(request).encode(GroupId::DEFAULT));
         self
     }
 

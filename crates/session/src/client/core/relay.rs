@@ -6,12 +6,11 @@
 
 use std::time::Duration;
 
-use atomix_protocol::client::ClientResponse;
+use atomix_protocol::client::{ClientRequest, ClientResponse};
 use atomix_protocol::codec::Frame;
-use atomix_protocol::relay::{Destination, MOST_RELAYS, RelayFrame};
+use atomix_protocol::relay::{Destination, MOST_RELAYS};
 use atomix_protocol::text::brief;
 use atomix_protocol::{Address, LinkId, LocalTime};
-use bytes::Bytes;
 
 use super::connection::LinkRole;
 use super::handshake::{self, HandshakeOutcome};
@@ -86,8 +85,8 @@ impl Core {
             link.relays += 1;
             link.leader = leader;
             link.give_up = now + self.router.attempt_timeout().min(self.options.handshake_timeout);
-            self.outputs.push(Output::Send(link.id, RelayFrame::Request(Destination::Leader).encode()));
-            return;
+            let id = link.id;
+            return self.send(id, &Frame::Request(ClientRequest::Relay(Destination::Leader)));
         }
         let gateway = self.router.reach.gateway().filter(|_| needs_relay && link.offers_relay);
         let hint = leader.map(|leader| gateway.cloned().unwrap_or(leader));
@@ -96,14 +95,12 @@ impl Core {
     }
 
     /// Handles a frame from a server that the client asked to act as a relay.
-    pub(super) fn on_relay_answer(&mut self, now: LocalTime, bytes: &Bytes) {
-        if RelayFrame::decode(bytes) == Some(RelayFrame::Granted) {
-            return self.send_hello(now, LinkRole::Main);
-        }
-        match Frame::decode(bytes) {
-            Ok(Frame::Response(ClientResponse::Servers(servers))) => self.router.learn(servers),
-            Ok(Frame::Response(ClientResponse::Denied(denial))) => self.on_handshake_denied(now, denial),
-            Ok(Frame::Refusal(refusal)) => {
+    pub(super) fn on_relay_answer(&mut self, now: LocalTime, frame: Frame) {
+        match frame {
+            Frame::Response(ClientResponse::RelayGranted) => self.send_hello(now, LinkRole::Main),
+            Frame::Response(ClientResponse::Servers(servers)) => self.router.learn(servers),
+            Frame::Response(ClientResponse::Denied(denial)) => self.on_handshake_denied(now, denial),
+            Frame::Refusal(refusal) => {
                 self.outputs.push(Output::Refused(brief(&refusal.detail)));
                 self.leave(now, LinkRole::Main);
             }

@@ -123,9 +123,9 @@ impl Core {
 
     /// Records which permission the client is missing, which a server reports just before it rejects a
     /// request. Reports on the read connection are ignored, because that server may have outdated ACL rules.
-    pub(super) fn on_missing_right(&mut self, role: LinkRole, missing: MissingRight) {
+    pub(super) fn on_missing_right(&mut self, role: LinkRole, missing: &MissingRight) {
         if role == LinkRole::Main {
-            self.missing_right = Some(missing);
+            self.missing_right = Some(missing.bounded());
         }
     }
 

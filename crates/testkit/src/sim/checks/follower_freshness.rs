@@ -13,7 +13,6 @@ use atomix_raft::Role;
 
 use crate::sim::checks::{Check, Invariant};
 use crate::sim::devices::network::Node;
-use crate::sim::faults::frame_damage::is_later_frame;
 use crate::sim::history::History;
 use crate::sim::nodes::server::{Input, Server};
 use crate::sim::run::settings::{Settings, Time};
@@ -82,7 +81,6 @@ impl FollowerFreshness {
         {
             match Frame::decode(frame) {
                 _ if ended.contains(link) || server.relays_on(*link) => {}
-                Err(_) if is_later_frame(frame) => {}
                 Err(_) => _ = ended.insert(*link),
                 Ok(Frame::Peer(PeerMessage::AppendEntries(append))) => {
                     record.last.at = Some(local);

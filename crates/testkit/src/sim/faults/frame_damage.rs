@@ -5,15 +5,7 @@
 //! a broken connection, which is a separate fault. If the corruption produces another valid frame, only that
 //! checksum could detect it.
 
-use atomix_protocol::address_report::AddressReport;
 use atomix_protocol::codec::Frame;
-use atomix_protocol::comparison::{ChecksumReport, ChecksumRequest};
-use atomix_protocol::election::Resignation;
-use atomix_protocol::introduction::{Introduction, QueryCount};
-use atomix_protocol::nameplate::Nameplate;
-use atomix_protocol::read_index::{ReadIndexReply, ReadIndexRequest};
-use atomix_protocol::relay::RelayFrame;
-use atomix_protocol::spares::{Announcement, Invitation};
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::sim::checks::{Check, Invariant, Subject};
@@ -104,30 +96,7 @@ fn damaged(random: &mut Random, bytes: &Bytes) -> Option<Bytes> {
         }
     }
     let damaged = damaged.freeze();
-    let is_valid = Frame::decode(&damaged).is_ok()
-        || RelayFrame::decode(&damaged).is_some()
-        || Nameplate::decode(&damaged).is_some()
-        || is_later_frame(&damaged)
-        || (is_about_spares(bytes) && is_about_spares(&damaged));
-    (!is_valid).then_some(damaged)
-}
-
-/// Returns whether this is an intact frame with which a leader directs a client's spare connections.
-fn is_about_spares(frame: &Bytes) -> bool {
-    Invitation::decode(frame).is_some() || Announcement::decode(frame).is_some()
-}
-
-/// Whether this is an intact frame for which [`Frame`] has no variant, and after which its link goes on as before.
-pub(crate) fn is_later_frame(frame: &Bytes) -> bool {
-    Introduction::decode(frame).is_some()
-        || QueryCount::decode(frame).is_some()
-        || Resignation::decode(frame).is_some()
-        || ChecksumRequest::decode(frame).is_some()
-        || ChecksumReport::decode(frame).is_some()
-        || ReadIndexRequest::decode(frame).is_some()
-        || ReadIndexReply::decode(frame).is_some()
-        || AddressReport::decode(frame).is_some()
-        || atomix_protocol::skip::decode(frame).is_some()
+    Frame::decode(&damaged).is_err().then_some(damaged)
 }
 
 #[cfg(test)]

@@ -8,9 +8,7 @@ use atomix_protocol::change::{Change, ChangeRefused, NewMember, TransferRefused}
 use atomix_protocol::client::{ClientRequest, ClientResponse, Manage, ManageAction, ManageOutcome};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::Hello;
-use atomix_protocol::{
-    BootNonce, Configuration, GroupId, Index, LinkId, Member, MemberKind, ServerId, Term, skip,
-};
+use atomix_protocol::{BootNonce, Configuration, GroupId, Index, LinkId, Member, MemberKind, ServerId, Term};
 use atomix_raft::Raft;
 
 use crate::sim::checks::{Check, Invariant};
@@ -168,7 +166,7 @@ impl World {
                 }
                 // Other messages that servers send to clients.
                 Ok(Frame::Response(response)) if !matches!(response, ClientResponse::Managed(_)) => {}
-                Err(_) if skip::decode(&frame).is_some() => {}
+                Ok(Frame::Request(ClientRequest::Skip(_))) => {}
                 _ => drop(self.hang_up()),
             },
             _ => {}
@@ -187,7 +185,8 @@ impl World {
         // An import makes the numbers skip, by a little or by a lot, while clients are working.
         if self.settings.additions.clock_number > 0 && self.randoms.operator.chance(0.5) {
             let past = self.model.applied.plus(self.randoms.operator.scale(1, 1 << 30));
-            self.send_frame(self.console_node(), link, skip::frame(past));
+            let skip = Frame::Request(ClientRequest::Skip(past));
+            self.send_frame(self.console_node(), link, skip.encode(GroupId::DEFAULT));
         }
         self.send_frame(self.console_node(), link, frame.encode(GroupId::DEFAULT));
         if let ManageAction::Transfer(Some(target)) = action {

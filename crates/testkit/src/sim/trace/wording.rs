@@ -8,12 +8,7 @@ use atomix_engine::{Notice, Output};
 use atomix_protocol::change::Change;
 use atomix_protocol::client::{ClientRequest, ClientResponse, ManageAction, ManageOutcome};
 use atomix_protocol::codec::Frame;
-use atomix_protocol::comparison::{ChecksumReport, ChecksumRequest};
-use atomix_protocol::election::Resignation;
-use atomix_protocol::introduction::{Introduction, QueryCount};
 use atomix_protocol::peer::{AppendEntries, AppendOutcome, InstallSnapshot, PeerMessage};
-use atomix_protocol::relay::RelayFrame;
-use atomix_protocol::spares::{self, Announcement, Invitation};
 use atomix_protocol::{
     Address, Configuration, Entry, HardState, LinkId, Member, MemberKind, ServerId, WriteBatch,
 };
@@ -129,23 +124,14 @@ fn frame(bytes: &Bytes) -> String {
         Ok(Frame::Request(ClientRequest::Query(header, _))) => {
             format!("Query {}, {:?}", header.ticket, header.consistency)
         }
+        Ok(Frame::Request(ClientRequest::Introduction(client))) => format!("Introduction of {client}"),
         Ok(Frame::Request(request)) => brief(&request),
         Ok(Frame::Response(ClientResponse::Reply(header, _))) => format!("Reply with {header:?}"),
         Ok(Frame::Response(ClientResponse::Answer(header, _))) => format!("Answer with {header:?}"),
         Ok(Frame::Response(ClientResponse::Event(header, _))) => format!("Event of index {}", header.index),
         Ok(Frame::Response(response)) => brief(&response),
+        Ok(Frame::Server(message)) => brief(&message),
         Ok(other) => brief(&other),
-        Err(_) if let Some(introduction) = Introduction::decode(bytes) => {
-            format!("Introduction of {introduction}")
-        }
-        Err(_) if let Some(count) = QueryCount::decode(bytes) => brief(&count),
-        Err(_) if let Some(resignation) = Resignation::decode(bytes) => brief(&resignation),
-        Err(_) if let Some(frame) = RelayFrame::decode(bytes) => brief(&frame),
-        Err(_) if let Some(request) = ChecksumRequest::decode(bytes) => brief(&request),
-        Err(_) if let Some(report) = ChecksumReport::decode(bytes) => brief(&report),
-        Err(_) if let Some(invitation) = Invitation::decode(bytes) => brief(&invitation),
-        Err(_) if let Some(announcement) = Announcement::decode(bytes) => brief(&announcement),
-        Err(_) if spares::is_mark(bytes) => "the mark of a spare connection".into(),
         Err(_) => format!("a corrupt frame of {} bytes", bytes.len()),
     }
 }

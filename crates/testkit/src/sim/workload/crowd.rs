@@ -8,9 +8,9 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use atomix_protocol::LinkId;
 use atomix_protocol::client::ClientRequest;
 use atomix_protocol::codec::Frame;
-use atomix_protocol::{LinkId, spares};
 use bytes::Bytes;
 
 use crate::sim::devices::network::Node;
@@ -76,13 +76,12 @@ impl World {
     /// Watches the frames that a client sends, to count how often it switches to a spare connection.
     pub(crate) fn count_spare_use(&mut self, client: usize, link: LinkId, frame: &Bytes) {
         let marked = &mut self.clients[client].session.spares;
-        if spares::is_mark(frame) {
-            marked.insert(link);
-        } else if marked.contains(&link)
-            && matches!(Frame::decode(frame), Ok(Frame::Request(ClientRequest::Attach(_))))
-        {
-            marked.remove(&link);
-            self.coverage.count(Situation::SpareUsed, u64::from(self.faults.enabled));
+        match Frame::decode(frame) {
+            Ok(Frame::Request(ClientRequest::Spare)) => _ = marked.insert(link),
+            Ok(Frame::Request(ClientRequest::Attach(_))) if marked.remove(&link) => {
+                self.coverage.count(Situation::SpareUsed, u64::from(self.faults.enabled));
+            }
+            _ => {}
         }
     }
 }

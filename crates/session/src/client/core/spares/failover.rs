@@ -8,9 +8,10 @@
 use std::mem;
 use std::time::Duration;
 
+use atomix_protocol::client::ClientRequest;
 use atomix_protocol::codec::Frame;
-use atomix_protocol::spares::{self, Announcement};
-use atomix_protocol::{Address, LocalTime, ServerId};
+use atomix_protocol::spares::Announcement;
+use atomix_protocol::{Address, GroupId, LocalTime, ServerId};
 
 use super::{SHORT_OF_FILES, Spare, Voter};
 use crate::client::core::connection::LinkRole;
@@ -235,7 +236,8 @@ impl Core {
         // client to keep spares, because a leader that steps down automatically treats the connections of
         // such clients as spares.
         if !self.spares.is_invited {
-            self.outputs.push(Output::Send(link.id, spares::mark()));
+            self.outputs
+                .push(Output::Send(link.id, Frame::Request(ClientRequest::Spare).encode(GroupId::DEFAULT)));
         }
         let older = mem::replace(&mut voter.spare, Spare::Ready(link.as_spare(now)));
         self.outputs.extend(older.link().map(|link| Output::Close(link.id)));

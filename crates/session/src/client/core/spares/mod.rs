@@ -10,13 +10,10 @@ mod silent;
 use std::mem;
 use std::time::Duration;
 
-use atomix_protocol::client::ClientResponse;
+use atomix_protocol::client::{ClientRequest, ClientResponse};
 use atomix_protocol::codec::Frame;
-use atomix_protocol::expulsion::Expelled;
-use atomix_protocol::missing_right::MissingRight;
-use atomix_protocol::spares::{self, Announcement, Invitation};
+use atomix_protocol::spares::Invitation;
 use atomix_protocol::{Address, LinkId, LocalTime, ServerId, Term, limits};
-use bytes::Bytes;
 
 use self::failover::Wait;
 use super::handshake::{self, HandshakeOutcome};
@@ -234,7 +231,7 @@ impl Core {
             (Spare::Opening(link), &Input::Dialed(id)) => {
                 link.greeted = now;
                 self.send(id, &handshake::hello(self.cluster, self.options.attempt));
-                self.outputs.push(Output::Send(id, spares::mark()));
+                self.send(id, &Frame::Request(ClientRequest::Spare));
             }
             (Spare::Opening(link), Input::Frame(_, bytes))
                 if let Ok(frame) = Frame::decode(bytes)
@@ -255,10 +252,10 @@ impl Core {
                 Ok(Frame::Response(ClientResponse::Confirmed { contact })) if spare.is_silent() => {
                     self.on_late_confirmation(now, position, contact);
                 }
-                Err(_) if let Some(announcement) = Announcement::decode(bytes) => {
+                Ok(Frame::Response(ClientResponse::Announcement(announcement))) => {
                     self.on_announcement(now, position, announcement);
                 }
-                Err(_) if !is_for_main_link(bytes) => self.on_spare_failed(now, position),
+                Err(_) => self.on_spare_failed(now, position),
                 // A former main connection may still deliver frames that the server had already sent or
                 // queued.
                 _ => {}
@@ -266,12 +263,4 @@ impl Core {
             _ => self.on_spare_failed(now, position),
         }
     }
-}
-
-/// Returns whether this is one of the frames that a main connection accepts even though [`Frame`] has no
-/// variant for them.
-fn is_for_main_link(bytes: &Bytes) -> bool {
-    Invitation::decode(bytes).is_some()
-        || Expelled::decode(bytes).is_some()
-        || MissingRight::decode(bytes).is_some()
 }

@@ -1,7 +1,6 @@
 //! Tests for switching from a relayed connection to a direct one.
 
 use atomix_protocol::Term;
-use atomix_protocol::relay::RelayFrame;
 
 use super::*;
 
@@ -14,7 +13,7 @@ impl Rig {
         let mut rig = Rig::new(None);
         rig.send_hello(MAIN);
         rig.respond(MAIN, ClientResponse::NotLeader { leader: Some("leader".into()), term: Term(1) });
-        rig.core.step(rig.now, Input::Frame(MAIN, RelayFrame::Granted.encode()));
+        rig.respond(MAIN, ClientResponse::RelayGranted);
         rig.open();
         rig.send_hello(SIDE_LINK);
         rig

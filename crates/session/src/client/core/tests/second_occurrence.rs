@@ -7,7 +7,6 @@ use std::ops::RangeInclusive;
 
 use atomix_protocol::Term;
 use atomix_protocol::access::Limit;
-use atomix_protocol::relay::RelayFrame;
 
 use super::leader::{APPLIED, Script, command_in, healthy, ignores_calls, only_attaches};
 use super::*;
@@ -363,7 +362,7 @@ fn pause_between_side_links(rig: &mut Rig) -> u128 {
     let link = LinkId(rig.core.last_link);
     rig.send_hello(link);
     rig.respond(link, ClientResponse::NotLeader { leader: Some("leader".into()), term: Term(1) });
-    rig.core.step(rig.now, Input::Frame(link, RelayFrame::Granted.encode()));
+    rig.respond(link, ClientResponse::RelayGranted);
     rig.drain();
     rig.send_hello(link);
     time_until(rig, healthy, is_dial);

@@ -18,8 +18,7 @@ impl Rig {
         let voters = vec![(ServerId(1), "leader".into()), (ServerId(2), "successor".into())];
         let addresses = voters.iter().map(|(_, address)| Address::clone(address)).collect();
         rig.respond(MAIN, ClientResponse::Servers(Servers { configuration: Index(1), addresses }));
-        rig.core
-            .step(rig.now, Input::Frame(MAIN, Invitation { term: Term(TERM), sessions, voters }.encode()));
+        rig.respond(MAIN, ClientResponse::Invitation(Invitation { term: Term(TERM), sessions, voters }));
         rig
     }
 
@@ -80,7 +79,7 @@ impl Rig {
 
     /// Returns whether the client asks to be attached after an announcement.
     fn follows(&mut self, spare: LinkId, term: u64) -> bool {
-        self.core.step(self.now, Input::Frame(spare, Announcement { term: Term(term) }.encode()));
+        self.respond(spare, ClientResponse::Announcement(Announcement { term: Term(term) }));
         self.drain().into_iter().filter_map(request).any(|sent| matches!(sent, ClientRequest::Attach(_)))
     }
 }
@@ -105,8 +104,9 @@ fn s18_a_corrupt_frame_closes_a_spare_but_a_late_invitation_does_not() {
         rig.core.step(rig.now, Input::Frame(spare, frame));
         rig.drain().contains(&Output::Close(spare))
     };
-    assert!(!closes(Invitation::default().encode()));
-    let announcement = Announcement { term: Term(TERM + 1) }.encode();
+    let encode = |response| Frame::Response(response).encode(GroupId::DEFAULT);
+    assert!(!closes(encode(ClientResponse::Invitation(Invitation::default()))));
+    let announcement = encode(ClientResponse::Announcement(Announcement { term: Term(TERM + 1) }));
     assert!(closes(announcement.slice(..announcement.len() - 1)), "the client keeps a corrupt spare");
 }
 
@@ -115,7 +115,7 @@ fn s18_one_round_trip_renews_the_validity() {
     let (mut rig, spare) = Rig::with_spare(1_000);
     rig.now = rig.now + 500 * MS;
     let before = rig.core.contacts.valid_until();
-    rig.core.step(rig.now, Input::Frame(spare, Announcement { term: Term(TERM + 1) }.encode()));
+    rig.respond(spare, ClientResponse::Announcement(Announcement { term: Term(TERM + 1) }));
     let sent = Vec::from_iter(rig.drain().into_iter().filter_map(request));
     let [.., ClientRequest::Attach(_), ClientRequest::KeepAlive(alive)] = &sent[..] else {
         panic!("{sent:?}")
@@ -134,7 +134,7 @@ fn s18_a_dead_spare_delays_the_search_by_little_and_a_late_one_still_wins() {
         rig.kill_leader();
         let (dialed, to, _) = rig.search();
         assert_eq!((to.as_str(), rig.now.since(begin)), ("successor", wait));
-        rig.core.step(rig.now, Input::Frame(spare, Announcement { term: Term(TERM + 1) }.encode()));
+        rig.respond(spare, ClientResponse::Announcement(Announcement { term: Term(TERM + 1) }));
         assert!(rig.drain().contains(&Output::Close(dialed)));
         rig.respond(spare, attached());
         assert_eq!(rig.core.bound_link(), Some(spare));
@@ -256,7 +256,7 @@ fn s18_a_former_leader_that_closes_its_spare_right_away_is_redialed_later() {
         rig.respond(spare, attached());
         let voters = vec![(ServerId(1), "leader".into()), (ServerId(2), "successor".into())];
         let invitation = Invitation { term: Term(TERM + 1), sessions: 0, voters };
-        rig.core.step(rig.now, Input::Frame(spare, invitation.encode()));
+        rig.respond(spare, ClientResponse::Invitation(invitation));
         rig.serve(time_as_spare, leader::healthy);
 
         rig.core.step(rig.now, Input::Closed(MAIN));

@@ -1,7 +1,7 @@
 //! Tests how long the core waits for frozen servers, and for busy ones.
 
 use atomix_protocol::Term;
-use atomix_protocol::relay::{Destination, RelayFrame};
+use atomix_protocol::relay::Destination;
 use atomix_protocol::spares::{Announcement, Invitation};
 
 use super::*;
@@ -109,9 +109,9 @@ fn s18_a_client_remembers_the_round_trip_to_a_leader_that_is_elected_again() {
     rig.respond(MAIN, ClientResponse::Opened(opened));
     rig.respond(MAIN, ClientResponse::Confirmed { contact: 1 });
     let invitation = Invitation { term: Term(1), sessions: 64, voters: vec![(ServerId(1), "leader".into())] };
-    rig.core.step(rig.now, Input::Frame(MAIN, invitation.encode()));
+    rig.respond(MAIN, ClientResponse::Invitation(invitation));
     rig.refer(MAIN, None);
-    rig.core.step(rig.now, Input::Frame(MAIN, Announcement { term: Term(3) }.encode()));
+    rig.respond(MAIN, ClientResponse::Announcement(Announcement { term: Term(3) }));
     rig.respond(MAIN, attached());
     assert_eq!(rig.core.bound_link(), Some(MAIN), "the client returns to its former main connection");
 
@@ -217,7 +217,8 @@ fn s17_a_busy_dial_gets_more_time_and_its_failure_leads_to_no_relay() {
         let to_follower = rig.wait_for_dial();
         rig.send_hello(to_follower);
         rig.refer(to_follower, Some("c"));
-        let request = Output::Send(to_follower, RelayFrame::Request(Destination::Leader).encode());
+        let request = Frame::Request(ClientRequest::Relay(Destination::Leader));
+        let request = Output::Send(to_follower, request.encode(GroupId::DEFAULT));
         assert_eq!(rig.drain().contains(&request), !is_busy);
     }
 }
