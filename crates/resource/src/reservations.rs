@@ -5,7 +5,8 @@
 //! would grow with n², and a slow caller might never succeed. Updates therefore wait in two first-come,
 //! first-served queues:
 //!
-//! - Updates from the same client wait for each other inside that client (see [`Updates`]).
+//! - Updates from the same client wait for each other inside that client (see [`Updates`]). The updates of
+//!   maps and values that wait together share one read and one write.
 //! - An update whose write failed asks the servers for a reservation (see [`Reservations`]). While a key has
 //!   reservations, reads by other updates report that, and those updates ask for a reservation too.
 //!
@@ -16,6 +17,8 @@
 //! servers don't support reservations, the client falls back to waiting for a random, increasing time between
 //! attempts.
 
+#[doc(hidden)]
+pub use crate::client::reservations::exchange::{ConditionalWrite, Exchangeable, Next, Stored, Terms};
 pub use crate::client::reservations::{Reservable, Update, Updates};
 pub use crate::state::reservations::Reservations;
 pub use crate::wire::reservations::{KeyHash, Reservation, ReservationRequest};

@@ -76,6 +76,65 @@ async fn updates_of_many_tasks_in_one_client_need_one_attempt() -> Result {
     Ok(())
 }
 
+/// One user floods two instances, which count the calls with `update` and admit the first 100. Each instance
+/// has many calls in progress, and must not pay a read and a write for every one of them.
+#[tokio::test]
+async fn a_flood_of_updates_needs_few_writes() -> Result {
+    let cluster = atomix_sim::cluster(1).await?;
+    let instances = clients(&cluster, 2).await?;
+    let mut counts = instances[0].map::<u8, u32>("/calls").await?.watch().await?;
+    let mut totals = instances[0].value::<u32>("/total").await?.watch().await?;
+    let mut callers = JoinSet::new();
+    for instance in &instances {
+        let calls = instance.map::<u8, u32>("/calls").await?.with_ttl(600 * SECOND).keeping_ttl();
+        let total = instance.value::<u32>("/total").await?;
+        for (calls, total) in vec![(calls, total); 100] {
+            callers.spawn(async move {
+                let mut results = Vec::new();
+                for _ in 0..5 {
+                    results
+                        .push((calls.update(&0, raise).await.unwrap(), total.update(raise).await.unwrap()));
+                }
+                results
+            });
+        }
+    }
+    let (of_map, of_value): (Vec<_>, Vec<_>) = callers.join_all().await.into_iter().flatten().unzip();
+    for mut results in [of_map, of_value] {
+        results.sort();
+        assert_eq!(results, Vec::from_iter((1..=1_000).map(Some)), "each call gets a count of its own");
+    }
+    let mut writes = [0; 2];
+    while !matches!(counts.next().await?, MapChange::Updated { new, .. } if new.value == 1_000) {
+        writes[0] += 1;
+    }
+    while totals.next().await? != Some(1_000) {
+        writes[1] += 1;
+    }
+    assert!(writes.iter().all(|writes| *writes < 100), "{writes:?} writes");
+    Ok(())
+}
+
+#[tokio::test]
+async fn updates_that_share_a_write_share_its_unknown_outcome() -> Result {
+    let mut cluster = atomix_sim::cluster(1).await?;
+    let map = cluster.client().await?.map::<u8, u32>("/map").await?;
+    let runs = AtomicU32::new(0);
+    let counted = |count| {
+        runs.fetch_add(1, Relaxed);
+        raise(count)
+    };
+    let freezing = |count| {
+        cluster.freeze(0).expect("the server runs");
+        counted(count)
+    };
+    let (first, second, third) =
+        tokio::join!(map.update(&0, counted), map.update(&0, counted), map.update(&0, freezing));
+    assert!([first, second, third].iter().all(|result| result.as_ref().is_err_and(MapError::is_unknown)));
+    assert_eq!(runs.load(Relaxed), 3, "no change may be applied twice");
+    Ok(())
+}
+
 #[tokio::test]
 async fn a_slow_update_does_not_starve_beside_a_quick_one() -> Result {
     let cluster = atomix_sim::cluster(1).await?;

@@ -156,14 +156,6 @@ impl MapBackend {
         }
     }
 
-    /// See [`Updates::begin`].
-    pub(super) async fn begin_update<'a>(&'a self, updates: &'a Updates, key: &[u8]) -> Update<'a> {
-        match self {
-            MapBackend::Table(table) => updates.begin(table.session(), key).await,
-            MapBackend::Legacy(map) => updates.begin(map.session(), key).await,
-        }
-    }
-
     /// See [`Update::read`].
     pub(super) async fn get_to_update(
         &self,

@@ -1,29 +1,23 @@
 //! Conditional writes and atomic updates.
 //!
 //! An update is a compare-and-swap loop. The client reads the entry, computes the new value, and writes it on
-//! the condition that the entry's version hasn't changed.
+//! the condition that the entry's version hasn't changed. Maps share that loop with values.
 
 use std::borrow::Borrow;
 use std::convert::Infallible;
 
-use atomix_resource::{Effect, Lifetime};
+use atomix_resource::reservations::{ConditionalWrite, Exchangeable, Next, Stored, Terms, Update};
+use atomix_resource::{Effect, Index, Lifetime, ResourceError, Session};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::backend::MapBackend;
 use super::{DistributedMap, example};
 use crate::map::Version;
 use crate::map::error::{MapError, read_entry};
 use crate::map::table::When;
 use crate::map::table::op::Entry;
-
-/// What one attempt of an update decided to do, along with the result `T` to return to the caller.
-enum Next<T> {
-    /// Store this value, or remove the key if the value is `None`.
-    Write(Option<Bytes>, T),
-    /// Leave the entry unchanged.
-    Keep(T),
-}
 
 /// # Updating a value
 ///
@@ -35,6 +29,11 @@ enum Next<T> {
 /// most about two attempts, even if a hundred clients are incrementing the same counter. If the client at the
 /// front takes more than half a second, the next one goes ahead, and the slow client is allowed more time
 /// when it retries. Plain writes such as `put` never wait in this line.
+///
+/// One client's waiting updates of a key share one read and one write, if their handles have the same fence
+/// and TTL. Their closures run in order, each in its own caller's task, and each caller gets its own result.
+/// Watches see a single change with the last value. If you drop a future before that write is submitted, its
+/// change is never written.
 impl<K, V> DistributedMap<K, V>
 where
     K: Serialize + DeserializeOwned,
@@ -43,8 +42,8 @@ where
     /// Atomically updates the value for `key` by calling `change` on it, and returns the new value.
     ///
     /// `change` receives the current value, or `None` if the key doesn't exist. It returns the value to
-    /// store, or `None` to remove the key. If another client writes the key in the meantime, `change` is
-    /// called again with the newer value, so it shouldn't have side effects.
+    /// store, or `None` to remove the key. `change` may be called more than once, for example if another
+    /// client writes the key in the meantime, so it shouldn't have side effects.
     ///
     /// The entry keeps its expiry time, unless this handle is from [`with_ttl`](DistributedMap::with_ttl). It
     /// also keeps any fields that `V` doesn't have, such as those that a newer release of your application
@@ -260,21 +259,53 @@ where
         Q: Serialize + ?Sized,
     {
         let key = self.backend.encoding().new_key::<K, Q>(key)?;
-        let mut update = self.backend.begin_update(&self.updates, &key).await;
-        loop {
-            let held = self.backend.get_to_update(&mut update, key.clone()).await?;
-            let next = update.decide(|| decide(&key, held.as_ref()));
-            let next = next.map_err(|error| error.with_effect(Effect::NotDone))?;
-            let (value, result) = match next {
-                Next::Write(value, result) => (value, result),
-                Next::Keep(result) => return Ok(result),
-            };
-            let when = held.as_ref().map_or(When::Absent, |held| When::Version(held.version));
-            let write = self.submit_with(key.clone(), value, when, lifetime);
-            update.end_reservation();
-            if write.reply.await?.1.done {
-                return Ok(result);
-            }
+        let target = UpdatedKey { map: self, key, lifetime };
+        let decide = |stored: Option<&Stored>| {
+            let held = stored.cloned().map(|Stored { value, version }| Entry { value, version });
+            decide(&target.key, held.as_ref()).map_err(|error| error.with_effect(Effect::NotDone))
+        };
+        self.updates.exchange(&target, decide).await
+    }
+}
+
+/// The key that an update changes, and the TTL settings for its write.
+struct UpdatedKey<'a, K, V> {
+    map: &'a DistributedMap<K, V>,
+    key: Bytes,
+    lifetime: Lifetime,
+}
+
+impl<K, V> Exchangeable for UpdatedKey<'_, K, V>
+where
+    K: Serialize + DeserializeOwned,
+    V: Serialize + DeserializeOwned,
+{
+    type Error = MapError;
+
+    fn session(&self) -> &dyn Session {
+        match &self.map.backend {
+            MapBackend::Table(table) => &**table.session(),
+            MapBackend::Legacy(map) => &**map.session(),
         }
+    }
+
+    fn key(&self) -> &[u8] {
+        &self.key
+    }
+
+    fn terms(&self) -> Option<Terms> {
+        let MapBackend::Table(table) = &self.map.backend else { return None };
+        Terms::of(table, &self.key, self.map.fence, self.lifetime)
+    }
+
+    async fn read(&self, update: &mut Update<'_>) -> Result<Option<Stored>, ResourceError> {
+        let held = self.map.backend.get_to_update(update, self.key.clone()).await?;
+        Ok(held.map(|Entry { value, version }| Stored { value, version }))
+    }
+
+    fn write(&self, value: Option<Bytes>, version: Option<Index>) -> ConditionalWrite<MapError> {
+        let when = version.map_or(When::Absent, When::Version);
+        let reply = self.map.submit_with(self.key.clone(), value, when, self.lifetime).reply;
+        Box::pin(async move { Ok(reply.await?.1.done) })
     }
 }

@@ -1,5 +1,6 @@
 //! Tests of maps, including comparisons with a reference model and checks of the wire format.
 
+mod batches;
 mod current;
 mod drops;
 mod fencing;

@@ -4,7 +4,9 @@
 //! write.
 
 use super::{Handle, ResourceHandle};
+use crate::client::instance::InstanceRef;
 use crate::client::own_writes::{Enclosing, Moment, SeenRead};
+use crate::client::reservations::exchange::Route;
 use crate::state::operation::Operation;
 use crate::state::resource::{CodecOf, Resource};
 
@@ -22,6 +24,21 @@ impl<R: Resource> Handle<R> {
     pub fn wrap<H: ResourceHandle<State = R>>(mut self) -> H {
         self.untyped.enclosing = Enclosing::default();
         Enclosing::default().run(|| H::from_handle(self))
+    }
+
+    /// Returns where this handle sends its commands, or `None` if an update must not share its write with
+    /// other callers.
+    ///
+    /// A write can't be shared if it belongs to one caller, because it has an idempotency key or counts as a
+    /// write by an enclosing closure. The same applies if the handle declines or delays its writes.
+    pub(crate) fn route_of_shared_writes(&self) -> Option<Route> {
+        let instance = self.open_instance();
+        let is_personal = self.is_keyed() || self.enclosing().logs().next().is_some();
+        let is_usable =
+            !self.has_foreign_guard() && instance.absence.is_none() && instance.deferred.is_none();
+        let is_recovering = matches!(self.untyped.instance_ref, InstanceRef::Recovering(_));
+        let route = Route { session: instance.session.id(), instance: instance.id, is_recovering };
+        (is_usable && !is_personal).then_some(route)
     }
 
     /// Describes the read that an `update` call is about to send, so that it can be recorded in the closure's

@@ -60,6 +60,7 @@ impl ResourceInSession {
 }
 
 /// A read whose result was returned to the closure.
+#[derive(Clone)]
 pub(crate) struct SeenRead {
     pub(crate) place: ResourceInSession,
     /// The keys that the result depends on, or `None` if it may depend on anything in the resource.
@@ -209,6 +210,11 @@ impl ClosureLog {
 
     pub(crate) fn add_read(&self, read: SeenRead) {
         self.entries().reads.push(read);
+    }
+
+    /// Returns the reads of the current attempt.
+    pub(crate) fn reads(&self) -> Vec<SeenRead> {
+        self.entries().reads.clone()
     }
 
     pub(super) fn add_write(&self, write: Arc<OwnWrite>) {

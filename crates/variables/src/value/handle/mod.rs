@@ -1,18 +1,18 @@
 //! The client-side handle for a value.
 
+mod update;
 pub(super) mod values;
 pub(super) mod versioned;
 pub(super) mod within;
 
 use std::borrow::Borrow;
-use std::convert::Infallible;
 use std::fmt;
 use std::marker::PhantomData;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_resource::encoding::{EncodingError, Original, decode_value, encode_readable_value};
+use atomix_resource::encoding::{EncodingError, decode_value};
 use atomix_resource::fencing::{Fenceable, Fenced, Fencing, FencingToken};
 use atomix_resource::idempotency::{Keyable, KeyedRequest};
 use atomix_resource::reservations::Updates;
@@ -26,9 +26,7 @@ use serde::de::DeserializeOwned;
 use self::values::Values;
 use self::within::ValueWithin;
 use super::error::ValueError;
-use super::op::{
-    Get, GetToUpdate, Renew, Set, SetKeeping, TimeLeft, Unwatch, ValueEvent, Watch, When, Written,
-};
+use super::op::{Get, Renew, Set, SetKeeping, TimeLeft, Unwatch, ValueEvent, Watch, When, Written};
 use super::state::Value;
 
 /// A handle to a single replicated value of type `T`, such as a service's configuration.
@@ -97,90 +95,6 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
             ValueEvent::Deleted => WatchEvent::End,
         });
         async move { Ok(Values::new(values.await?)) }
-    }
-}
-
-/// # Updating the value
-impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
-    /// Atomically updates the value by calling `change` on it, and returns the new value.
-    ///
-    /// `change` receives the current value, or `None` if no value is set. It returns the value to store, or
-    /// `None` to remove the value. If another client writes in the meantime, `change` is called again with
-    /// the newer value, so it shouldn't have side effects.
-    ///
-    /// Unlike `set`, this method does nothing until you await it.
-    ///
-    /// The value keeps its expiry time, unless this handle is from [`with_ttl`](Self::with_ttl). It also
-    /// keeps any fields that `T` doesn't have, such as those that a newer release of your application added.
-    /// See "Changing a stored type" in the guide to maps and watches.
-    ///
-    /// # Errors
-    /// - Fails with [`ValueError::Unreadable`] if the current value can't be decoded. Nothing is written in
-    ///   that case.
-    /// - Fails with [`ResourceError::PartlyDone`], instead of retrying, if `change` caused the conflict by
-    ///   writing the value itself.
-    /// - Can also fail for the same reasons as [`DistributedValue::set`].
-    pub async fn update(
-        &self,
-        mut change: impl FnMut(Option<T>) -> Option<T>,
-    ) -> Result<Option<T>, ValueError> {
-        let Ok(new) = self.try_update(|value| Ok::<_, Infallible>(change(value))).await?;
-        Ok(new)
-    }
-
-    /// Atomically updates the value with a closure that can cancel the update by returning an error.
-    ///
-    /// Use this method instead of [`update`](Self::update) when the change isn't always possible, for example
-    /// because a budget is used up. If `change` returns an error, nothing is written, and the inner `Result`
-    /// contains that error. Otherwise, the inner `Result` contains the new value.
-    #[doc = example!(r#"
-let seats: DistributedValue<u32> = DistributedValue::open(&session, "/seats").await?;
-let book = |free: Option<u32>| free.unwrap_or(0).checked_sub(1).map(Some).ok_or("sold out");
-assert_eq!(seats.try_update(book).await?, Err("sold out"));
-"#)]
-    /// # Errors
-    /// Fails for the same reasons as [`DistributedValue::update`].
-    pub async fn try_update<E>(
-        &self,
-        mut change: impl FnMut(Option<T>) -> Result<Option<T>, E>,
-    ) -> Result<Result<Option<T>, E>, ValueError> {
-        self.exchange(self.lifetime.for_update(), |held| {
-            let new = match change(read(held)?) {
-                Ok(new) => new,
-                Err(refusal) => return Ok((None, Err(refusal))),
-            };
-            Ok((Some(self.replacing(new.as_ref(), held)?), Ok(new)))
-        })
-        .await
-    }
-
-    /// Atomically replaces the value with `new` if the current value equals `old`. Returns `true` if the
-    /// value was replaced.
-    ///
-    /// Pass `None` as `old` to require that no value is set, or as `new` to remove the value.
-    ///
-    /// Values are compared by their encodings. If the encodings differ, the current value is decoded as a
-    /// `T`, encoded again and compared once more, so the comparison still works after you change the type.
-    /// Fields that `T` doesn't have aren't compared, so the value keeps them. Like `set`, this method
-    /// replaces the value's TTL.
-    ///
-    /// # Errors
-    /// Fails for the same reasons as [`DistributedValue::update`].
-    pub async fn compare_and_set(&self, old: Option<&T>, new: Option<&T>) -> Result<bool, ValueError> {
-        let old = old.map_or(Ok(None), |old| encoded::<T, T>(&self.handle, old))?;
-        self.exchange(self.lifetime, |held| {
-            let is_equal = match (held, &old) {
-                (None, None) => true,
-                (Some(held), Some(old)) if held == old => true,
-                (Some(held), Some(old)) => {
-                    let held: T = decode_value(held).map_err(ValueError::Unreadable)?;
-                    encode_readable_value::<T, T>(&held).map_err(ResourceError::Refused)? == *old
-                }
-                _ => false,
-            };
-            Ok((is_equal.then(|| self.replacing(new, held)).transpose()?, is_equal))
-        })
-        .await
     }
 
     /// Stores `value` and returns the previous value, or `None` if no value was set.
@@ -430,36 +344,6 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
 }
 
 impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
-    /// Performs a read-modify-write, and retries if another write happens in between.
-    ///
-    /// `decide` receives the current value, and returns what to write along with the result for the caller.
-    /// The write is `None` to leave the value unchanged, or `Some(None)` to clear it.
-    async fn exchange<R>(
-        &self,
-        lifetime: Lifetime,
-        mut decide: impl FnMut(Option<&Bytes>) -> Result<(Option<Option<Bytes>>, R), ValueError>,
-    ) -> Result<R, ValueError> {
-        let mut update = self.updates.begin(self.handle.session(), &[]).await;
-        loop {
-            let held = update.read(&self.handle, &Get {}, &GetToUpdate {}).await?;
-            let (write, result) = update.decide(|| decide(held.as_ref().map(|held| &held.value)))?;
-            let Some(value) = write else { return Ok(result) };
-            let when = held.as_ref().map_or(When::Absent, |held| When::Version(held.version));
-            let write = self.write_with(value, when, lifetime);
-            update.end_reservation();
-            if write.await?.1.is_done {
-                return Ok(result);
-            }
-        }
-    }
-
-    /// Encodes a value that was derived from `stored`, and adds the stored fields that `T` doesn't have.
-    fn replacing(&self, value: Option<&T>, stored: Option<&Bytes>) -> Result<Option<Bytes>, ResourceError> {
-        let original = stored.and_then(Original::new::<T>);
-        let encode = |value| self.handle.encoder().value_replacing::<T, T>(value, original.as_ref());
-        value.map(encode).transpose().map_err(EncodingError::not_sent)
-    }
-
     /// Submits a write immediately.
     fn write(&self, value: Result<Option<Bytes>, ResourceError>, when: When) -> WriteFuture<Written> {
         match value {

@@ -1,9 +1,12 @@
 //! Reduces conflicts between concurrent read-modify-write updates of the same key.
 //!
-//! Within one client, updates of a key wait in a local queue and run one at a time. Across clients, an update
-//! of a contended key asks the servers for a reservation.
+//! Within one client, updates of a key wait in a local [`queue`], and [`exchange`] combines them into batches.
+//! Across clients, an update of a contended key asks the servers for a reservation.
 
-use std::collections::BTreeMap;
+mod batch;
+pub(crate) mod exchange;
+mod queue;
+
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -16,8 +19,11 @@ use atomix_session::{Session, SessionState, Subscription};
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
+use self::batch::Offer;
+use self::exchange::Terms;
+use self::queue::{Queues, Ticket};
 use crate::client::handle::Handle;
-use crate::client::own_writes::ClosureLog;
+use crate::client::own_writes::{ClosureLog, SeenRead};
 use crate::client::retry::pause_after_conflict;
 use crate::error::ResourceError;
 use crate::state::operation::{Answer, Apply, Operation};
@@ -47,45 +53,6 @@ pub trait Reservable: Resource + Apply<Self::Take> + Apply<Self::End> {
 #[derive(Debug, Default)]
 pub struct Updates(Mutex<Queues>);
 
-#[derive(Debug, Default)]
-struct Queues {
-    keys: BTreeMap<KeyHash, Queue>,
-    last_ticket: u64,
-}
-
-/// The queued updates of one key. The first one is running, and the others are waiting.
-#[derive(Debug)]
-struct Queue {
-    /// The updates in ticket order. Each waiting update has a sender, which is dropped to let it run.
-    updates: BTreeMap<u64, Option<oneshot::Sender<()>>>,
-    /// When the first update started running.
-    since: LocalTime,
-}
-
-impl Queues {
-    /// Removes an update from the key's queue. If it was the first one, wakes the next update.
-    fn remove(&mut self, key: KeyHash, ticket: u64, now: LocalTime) {
-        let Some(queue) = self.keys.get_mut(&key) else { return };
-        queue.updates.remove(&ticket);
-        let Some(first) = queue.updates.values_mut().next() else {
-            self.keys.remove(&key);
-            return;
-        };
-        if first.take().is_some() {
-            queue.since = now;
-        }
-    }
-
-    /// Lets the second update start if the first one has run for too long. The application may have stopped
-    /// polling the first update's future.
-    fn overtake(&mut self, key: KeyHash, now: LocalTime) {
-        let overdue = self.keys.get(&key).filter(|queue| queue.since + hold() <= now);
-        if let Some(first) = overdue.and_then(|queue| queue.updates.keys().next().copied()) {
-            self.remove(key, first, now);
-        }
-    }
-}
-
 fn hold() -> Duration {
     Duration::from_millis(HOLD_MS.into())
 }
@@ -108,48 +75,22 @@ impl Updates {
     /// Starts an update of the encoded `key`, after waiting for this client's earlier updates of the same
     /// key.
     pub async fn begin<'a>(&'a self, session: &'a Arc<dyn Session>, key: &[u8]) -> Update<'a> {
-        let key = KeyHash::of(key);
+        let update = self.enqueue(&**session, key, None);
+        // An update without terms gets no offers, so this only waits.
+        update.next_offer().await;
+        update
+    }
+
+    fn enqueue<'a>(&'a self, session: &'a dyn Session, key: &[u8], terms: Option<Terms>) -> Update<'a> {
         let now = session.now();
-        let (sender, mut first) = oneshot::channel();
-        let (ticket, is_first) = {
-            let mut queues = self.queues();
-            queues.last_ticket += 1;
-            let ticket = queues.last_ticket;
-            let queue = queues.keys.entry(key).or_insert(Queue { updates: BTreeMap::new(), since: now });
-            let is_first = queue.updates.is_empty();
-            queue.updates.insert(ticket, (!is_first).then_some(sender));
-            (ticket, is_first)
-        };
-        let update = Update {
+        Update {
             updates: self,
             session,
-            key,
-            ticket,
+            ticket: self.queues().add(KeyHash::of(key), terms, now),
             attempts: 0,
             attempted_at: now,
             reservation: None,
             closure: Arc::default(),
-        };
-        if is_first {
-            return update;
-        }
-        let mut connected_at = now;
-        loop {
-            let mut timeout = session.sleep_until(session.now() + hold());
-            let is_first = poll_fn(|cx| match Pin::new(&mut first).poll(cx) {
-                Poll::Ready(_) => Poll::Ready(true),
-                Poll::Pending => timeout.as_mut().poll(cx).map(|()| false),
-            });
-            if is_first.await {
-                return update;
-            }
-            let now = session.now();
-            if session.state() == SessionState::Connected {
-                connected_at = now;
-            } else if connected_at + OUTAGE <= now {
-                return update;
-            }
-            self.queues().overtake(key, now);
         }
     }
 
@@ -162,9 +103,8 @@ impl Updates {
 #[must_use = "dropping it lets the next update run"]
 pub struct Update<'a> {
     updates: &'a Updates,
-    session: &'a Arc<dyn Session>,
-    key: KeyHash,
-    ticket: u64,
+    session: &'a dyn Session,
+    ticket: Ticket,
     /// The number of attempts started so far. If another attempt is needed, the writes of all these attempts
     /// failed.
     attempts: u32,
@@ -177,6 +117,36 @@ pub struct Update<'a> {
 }
 
 impl Update<'_> {
+    /// Waits in the queue. Returns an offer to join the batch of an earlier update, or `None` once this update
+    /// may run.
+    async fn next_offer(&self) -> Option<Offer> {
+        let mut connected_at = self.session.now();
+        loop {
+            let mut timeout = None;
+            let waited = poll_fn(|cx| {
+                if let Poll::Ready(offer) = self.updates.queues().poll_offer(self.ticket, cx) {
+                    return Poll::Ready(Some(offer));
+                }
+                let start = || self.session.sleep_until(self.session.now() + hold());
+                timeout.get_or_insert_with(start).as_mut().poll(cx).map(|()| None)
+            });
+            match waited.await {
+                // The offer's leader has stopped waiting for a reply.
+                Some(Some(offer)) if offer.reply.is_closed() => continue,
+                Some(offer) => return offer,
+                None => {}
+            }
+            let now = self.session.now();
+            if self.session.state() == SessionState::Connected {
+                connected_at = now;
+            } else if connected_at + OUTAGE <= now {
+                self.updates.queues().isolate(self.ticket);
+                return None;
+            }
+            self.updates.queues().overtake(self.ticket.key, now);
+        }
+    }
+
     /// Reads the key at the start of an attempt. If the key is contended, this method first waits for a
     /// reservation.
     ///
@@ -199,7 +169,7 @@ impl Update<'_> {
         G: Operation,
         P: Operation<Reply = (G::Reply, bool)>,
     {
-        self.note_read(handle, get)?;
+        self.note(handle.read_of_update(get))?;
         if self.attempts == 0
             && let (_, (held, false)) = handle.query(probe, Consistency::Linearizable).await?
         {
@@ -233,7 +203,7 @@ impl Update<'_> {
         R: Resource + Answer<G>,
         G: Operation,
     {
-        self.note_read(handle, get)?;
+        self.note(handle.read_of_update(get))?;
         self.read_after_pause(handle, get).await
     }
 
@@ -247,9 +217,8 @@ impl Update<'_> {
 
     /// Records the read for the next attempt. Returns an error if the previous attempt may have failed
     /// because of a write that the closure itself made.
-    fn note_read<R: Resource>(&self, handle: &Handle<R>, get: &impl Operation) -> Result<(), ResourceError> {
+    fn note(&self, read: SeenRead) -> Result<(), ResourceError> {
         self.closure.allow_retry(None)?;
-        let read = handle.read_of_update(get);
         self.closure.begin_attempt(read.asked_at);
         self.closure.add_read(read);
         Ok(())
@@ -262,7 +231,7 @@ impl Update<'_> {
     {
         if self.attempts > 0 {
             let attempt = self.session.now().since(self.attempted_at);
-            pause_after_conflict(&**self.session, attempt, self.attempts, self.ticket).await;
+            pause_after_conflict(self.session, attempt, self.attempts, self.ticket.number).await;
         }
         self.begin_attempt();
         Ok(handle.query(get, Consistency::Linearizable).await?.1)
@@ -298,10 +267,10 @@ impl Update<'_> {
                 let _ = sender.send(());
             }
         };
-        let _events = handle.session().events(self.key.address(handle.instance()), Box::new(sink));
+        let _events = handle.session().events(self.ticket.key.address(handle.instance()), Box::new(sink));
         let hold_ms = (HOLD_MS << self.attempts.min(MAX_DOUBLINGS)).min(MAX_HOLD_MS);
         let take = handle.command_numbered(
-            &R::Take::from(ReservationRequest { key: self.key, hold_ms }),
+            &R::Take::from(ReservationRequest { key: self.ticket.key, hold_ms }),
             |number| {
                 sequence.get_or_init(|| number);
             },
@@ -313,7 +282,7 @@ impl Update<'_> {
         }));
         match take.await {
             Ok((_, Reservation::Now)) => true,
-            Ok((_, Reservation::Later)) => await_reservation(&**self.session, begun).await,
+            Ok((_, Reservation::Later)) => await_reservation(self.session, begun).await,
             Ok((_, Reservation::Refused)) | Err(_) => false,
         }
     }
@@ -344,14 +313,14 @@ impl Drop for Update<'_> {
         // End the reservation first, so that the next update doesn't find the key still reserved.
         self.end_reservation();
         let now = self.session.now();
-        self.updates.queues().remove(self.key, self.ticket, now);
+        self.updates.queues().remove(self.ticket, now);
     }
 }
 
 impl std::fmt::Debug for Update<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Update")
-            .field("key", &self.key)
+            .field("key", &self.ticket.key)
             .field("attempts", &self.attempts)
             .finish_non_exhaustive()
     }
