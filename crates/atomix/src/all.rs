@@ -18,7 +18,7 @@ pub use crate::admin::{
 pub use crate::backup::restore;
 #[cfg(feature = "collections")]
 #[doc(no_inline)]
-pub use crate::collections::map::{MapChange, MapError, MapStream, MapView, WatchEnd};
+pub use crate::collections::map::{MapChange, MapError, MapStream, MapView, SyncItem, SyncStream, WatchEnd};
 #[cfg(feature = "collections")]
 #[doc(no_inline)]
 pub use crate::collections::queue::{self, QueueChange, QueueError, QueueSettings, QueueStream, Taken};

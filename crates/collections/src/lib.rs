@@ -37,7 +37,8 @@ pub use atomix_resource::fencing::{FenceRefusal, Fencing, FencingToken};
 pub use atomix_resource::{Consistency, Effect, HasEffect, NotDone, ResourceError, Ttl};
 
 pub use crate::map::{
-    DistributedMap, MapChange, MapError, MapRefusal, MapStream, Unreadable, Version, Versioned, WatchEnd,
+    DistributedMap, MapChange, MapError, MapRefusal, MapStream, SyncItem, SyncStream, Unreadable, Version,
+    Versioned, WatchEnd,
 };
 pub use crate::multimap::DistributedMultiMap;
 pub use crate::queue::{DistributedQueue, DistributedTaskQueue, QueueError, Taken};

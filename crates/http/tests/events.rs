@@ -270,3 +270,37 @@ async fn settled_follows_whole_transactions_and_only_on_request() {
         assert_eq!(batched.expect("settled").await, json!({}));
     }
 }
+
+#[tokio::test]
+async fn synced_follows_the_existing_entries_of_each_connection() {
+    let mut limits = Limits::default();
+    // The entries are many times larger than the buffer for events.
+    limits.event_bytes = 4_000;
+    let world = World::with(1, |gateway| gateway.limits(limits)).await;
+    let map: DistributedMap<String, String> = world.atomix.map("/m").await.unwrap();
+    let keys = Vec::from_iter((100..200).map(|key| key.to_string()));
+    for put in Vec::from_iter(keys.iter().map(|key| map.put(key, &"v".repeat(3_000)))) {
+        put.await.unwrap();
+    }
+    let mut all = world.http.events("/v1/maps/events/m?sync=true").await;
+    let mut one = world.http.events("/v1/maps/events/m?sync=true&key=100").await;
+    let mut none = world.http.events("/v1/maps/events/m?sync=true&prefix=x").await;
+    for (events, keys) in [(&mut all, &keys[..]), (&mut one, &keys[..1]), (&mut none, &[])] {
+        events.expect("ready").await;
+        for key in keys {
+            assert_eq!(events.expect("current").await["key"], *key);
+        }
+        assert_eq!(events.expect("synced").await, json!({}));
+    }
+    map.remove("100").await.unwrap();
+    assert_eq!(all.expect("removed").await["key"], "100");
+
+    let reconnecting = world.http.with("last-event-id", &one.last_id);
+    let mut one = reconnecting.events("/v1/maps/events/m?sync=true&key=100").await;
+    one.expect("gap").await;
+    one.expect("synced").await;
+    world.atomix.delete("/m").await.unwrap();
+    assert_eq!(one.expect("end").await["code"], "deleted");
+    let both = world.http.get("/v1/maps/events/m?sync=true&batches=true").await;
+    assert_eq!(both.problem(), (400, "malformed"));
+}

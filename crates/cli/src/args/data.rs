@@ -135,7 +135,11 @@ the type `current`.
 
 Each change is printed exactly once, even if servers fail. Press Ctrl-C to stop watching. The
 command exits with 1 if the map is deleted, if its session ends, or if changes arrive faster than it
-can print them.")]
+can print them.
+
+To keep a copy of the map, use --sync. It prints a line of the type `restart`, the existing entries,
+and a line of the type `synced`. Instead of exiting when it may have missed changes, it starts over
+with `restart`, at which you must start an empty copy.")]
     Watch {
         #[command(flatten)]
         look: ResourceQuery,
@@ -144,6 +148,9 @@ can print them.")]
         /// Print the existing entries first
         #[arg(long)]
         current: bool,
+        /// Print the existing entries between `restart` and `synced`, and start over after a gap
+        #[arg(long)]
+        sync: bool,
         /// Parse the key as JSON, so that you can watch a key that isn't a string
         #[arg(long, requires = "key")]
         json_key: bool,
@@ -194,6 +201,9 @@ pub(crate) enum Set {
         /// Print the existing values first, on lines that start with `current`
         #[arg(long)]
         current: bool,
+        /// Print the existing values between `restart` and `synced`, and start over after a gap
+        #[arg(long)]
+        sync: bool,
         #[command(flatten)]
         output: Output,
     },

@@ -2,7 +2,7 @@
 
 use atomix::collections::map::Prefix;
 use atomix::resource::encoding::Any;
-use atomix::{DistributedMap, MapChange};
+use atomix::{DistributedMap, MapChange, SyncItem};
 use atomix_http::json::Lookalike;
 
 use crate::args::{KeyAt, Map, ResourceQuery};
@@ -13,6 +13,7 @@ use crate::resources::values::{print_values, raw, read, reject_lookalike, typed}
 
 /// The phrases that `At::follow` uses in its messages when watching a map or set.
 pub(crate) const WATCH: [&str; 2] = ["watching", "watch again with --current"];
+pub(crate) const SYNC: [&str; 2] = ["watching", "watch again"];
 
 type AnyMap = DistributedMap<Any, Any>;
 
@@ -65,21 +66,55 @@ pub(crate) async fn run(args: Map) -> Result {
             }
             Ok(())
         }
-        Map::Watch { look: ResourceQuery { at, json }, key, current, json_key } => {
+        Map::Watch { look, key, current, sync, json_key } => {
             let key = key.map(|key| typed(&key, json_key)).transpose()?;
-            let open = async |map: AnyMap| {
-                let changes = match key {
-                    Some(key) => {
-                        warn_of_lookalike(&at.path, Lookalike::in_map(&map, &key).await, "--json-key");
-                        map.watch_key(&key).await?
-                    }
-                    None => map.watch().await?,
-                };
-                Ok(if current { changes.current_first() } else { changes })
-            };
-            let line = |change| line(&change, json);
-            at.follow(WATCH, false, open, async |changes| changes.next().await.map(line)).await
+            follow(&look, key, current, sync).await
         }
+    }
+}
+
+/// Runs `atomix map watch`.
+async fn follow(look: &ResourceQuery, key: Option<Any>, current: bool, sync: bool) -> Result {
+    let (at, json) = (&look.at, look.json);
+    let watch = async |map: AnyMap| match key {
+        Some(key) => {
+            warn_of_lookalike(&at.path, Lookalike::in_map(&map, &key).await, "--json-key");
+            map.watch_key(&key).await
+        }
+        None => map.watch().await,
+    };
+    let line = |change| line(&change, json);
+    if sync {
+        let line = |item| sync_line(item, line, |kind| marker_line(kind, json));
+        let open = async |map| Ok(watch(map).await?.syncing());
+        return at.follow(SYNC, true, open, async |items| items.next().await.map(line)).await;
+    }
+    let open = async |map| {
+        let changes = watch(map).await?;
+        Ok(if current { changes.current_first() } else { changes })
+    };
+    at.follow(WATCH, false, open, async |changes| changes.next().await.map(line)).await
+}
+
+/// Formats an item of a watch with `--sync`. `marker` receives the type of a line that has no other fields.
+pub(crate) fn sync_line<C>(
+    item: SyncItem<C>,
+    line: impl FnOnce(C) -> String,
+    marker: impl FnOnce(&str) -> String,
+) -> String {
+    match item {
+        SyncItem::Restart => marker("restart"),
+        SyncItem::Change(change) => line(change),
+        SyncItem::Synced => marker("synced"),
+    }
+}
+
+/// Formats a line that has only a type. It has the same fields as a change, so that scripts can parse both.
+fn marker_line(kind: &str, is_json: bool) -> String {
+    if is_json {
+        format!(r#"{{"kind":"{kind}","key":null,"old":null,"new":null,"version":null}}"#)
+    } else {
+        format!("{kind}\t\t\t\t")
     }
 }
 

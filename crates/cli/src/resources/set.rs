@@ -40,13 +40,19 @@ pub(crate) async fn run(args: Set) -> Result {
             })
             .await
         }
-        Set::Watch { look: ResourceQuery { at, json }, current, output } => {
+        Set::Watch { look: ResourceQuery { at, json }, current, sync, output } => {
             let line = |change| match change {
                 SetChange::Current(value) => change_line("current", Some(&value), json, output.is_json()),
                 SetChange::Added(value) => change_line("added", Some(&value), json, output.is_json()),
                 SetChange::Removed(value) => change_line("removed", Some(&value), json, output.is_json()),
                 SetChange::Cleared => change_line("cleared", None, json, output.is_json()),
             };
+            if sync {
+                let line =
+                    |item| map::sync_line(item, line, |kind| change_line(kind, None, json, output.is_json()));
+                let open = async |set: AnySet| Ok(set.watch().await?.syncing());
+                return at.follow(map::SYNC, true, open, async |items| items.next().await.map(line)).await;
+            }
             let open = async |set: AnySet| {
                 let changes = set.watch().await?;
                 Ok(if current { changes.current_first() } else { changes })

@@ -56,6 +56,25 @@ async fn every_change_is_a_line() {
 }
 
 #[tokio::test]
+async fn sync_says_when_the_existing_entries_are_complete() {
+    let (cluster, all) = cluster().await;
+    put(&all, "a", "1").await;
+    let mut map = start(&["map", "watch", "/m", "--sync", "--cluster", &all]);
+    let mut key = start(&["map", "watch", "/m", "b", "--sync", "--json", "--cluster", &all]);
+    let mut set = start(&["set", "watch", "/s", "--sync", "--cluster", &all]);
+    assert_eq!(map.line().await, "restart\t\t\t\t");
+    assert!(map.line().await.starts_with("current\ta\t\t1\t"));
+    assert_eq!(map.line().await, "synced\t\t\t\t");
+    for kind in ["restart", "synced"] {
+        let line: serde_json::Value = serde_json::from_str(&key.line().await).expect("JSON");
+        assert_eq!((line["kind"].as_str(), set.line().await.as_str()), (Some(kind), kind));
+    }
+    run(&["delete", "/m", "--cluster", &all]).await.check(0, &[]);
+    map.ended().await.check(1, &["/m was deleted"]);
+    cluster.stop().await.expect("stopped");
+}
+
+#[tokio::test]
 async fn a_slow_reader_is_told_that_changes_are_missing() {
     let (cluster, all) = cluster().await;
     let mut watch = start(&["map", "watch", "/m", "--cluster", &all]);

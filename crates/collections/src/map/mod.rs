@@ -66,39 +66,7 @@
 //! too slowly, it closes with a [`WatchEnd`] that gives the reason.
 //!
 //! Call [`MapStream::current_first`] to receive the existing entries first, with no gap or overlap between
-//! those entries and the changes. This example uses it to maintain a local copy of a map:
-//!
-//! ```
-//! # use atomix_collections::register;
-//! # use atomix_resource::Registry;
-//! # use atomix_testkit::loopback::Loopback;
-//! # use std::collections::BTreeMap;
-//! # use atomix_collections::{DistributedMap, MapChange};
-//! # #[tokio::main(flavor = "current_thread")]
-//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! # let session = Loopback::new(register(Registry::new())).session();
-//! # let stock: DistributedMap<String, u32> = DistributedMap::open(&session, "/stock").await?;
-//! # stock.put("apples", &4).await?;
-//! let mut copy = BTreeMap::new();
-//! let mut changes = stock.watch().await?.current_first();
-//! # stock.put("pears", &2).await?;
-//! # stock.remove("apples").await?;
-//! loop {
-//!     match changes.next().await? {
-//!         MapChange::Current { key, entry } | MapChange::Added { key, entry } => copy.insert(key, entry.value),
-//!         MapChange::Updated { key, new, .. } => copy.insert(key, new.value),
-//!         MapChange::Removed { key, .. } => copy.remove(&key),
-//!         MapChange::Cleared { .. } => {
-//!             copy.clear();
-//!             None
-//!         }
-//!     };
-//! #   if copy.contains_key("pears") && !copy.contains_key("apples") { break }
-//! }
-//! # assert_eq!(copy, BTreeMap::from([("pears".to_owned(), 2)]));
-//! # Ok(())
-//! # }
-//! ```
+//! those entries and the changes. [`MapStream::syncing`] also tells you when the existing entries are complete.
 //!
 //! If a local copy is all you need, [`DistributedMap::view`] maintains one for you. Reading a view doesn't
 //! contact the servers.
@@ -212,9 +180,11 @@ mod tests;
 pub use atomix_resource::Version;
 
 pub use self::error::{MapError, Unreadable, WatchEnd};
-pub use self::handle::changes::{MapChange, MapStream};
+pub use self::handle::change::MapChange;
+pub use self::handle::changes::MapStream;
 pub use self::handle::migration::Copying;
 pub use self::handle::range::{Entries, KeyRange, Prefix};
+pub use self::handle::sync::{SyncItem, SyncStream};
 #[doc(hidden)]
 pub use self::handle::versioned::{range_versioned, write_versioned};
 pub use self::handle::view::MapView;

@@ -19,7 +19,8 @@ use serde::de::DeserializeOwned;
 use crate::map::handle::encoding::selecting_key;
 use crate::map::table::{Sets, Table, When};
 use crate::map::{
-    DistributedMap, Entries, KeyRange, MapChange, MapError, MapStream, MapView, WatchEnd, read_key, table_map,
+    DistributedMap, Entries, KeyRange, MapChange, MapError, MapStream, MapView, SyncStream, WatchEnd,
+    read_key, table_map,
 };
 
 /// A handle to a replicated set of values of type `T`.
@@ -277,7 +278,7 @@ impl<T> Clone for DistributedSet<T> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SetChange<T> {
     /// A value that is already in the set. You only receive this variant if you called
-    /// [`SetStream::current_first`].
+    /// [`SetStream::current_first`] or [`SetStream::syncing`].
     Current(T),
     /// A value was added to the set.
     Added(T),
@@ -298,6 +299,32 @@ impl<T: DeserializeOwned> SetStream<T> {
     /// [`MapStream::current_first`] for details.
     pub fn current_first(self) -> Self {
         SetStream(self.0.current_first())
+    }
+
+    /// Converts this stream into one that yields the existing values, says when they are complete, and starts
+    /// over after a gap. See [`MapStream::syncing`] for details.
+    ///
+    /// ```
+    /// # use atomix_collections::{DistributedSet, SyncItem, register};
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let session = atomix_testkit::loopback::Loopback::new(register(Default::default())).session();
+    /// # let online: DistributedSet<u8> = DistributedSet::open(&session, "/online").await?;
+    /// let mut items = online.watch().await?.syncing();
+    /// assert_eq!(items.next().await?, SyncItem::Restart);
+    /// assert_eq!(items.next().await?, SyncItem::Synced); // The set is empty.
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn syncing(self) -> SyncStream<SetChange<T>>
+    where
+        T: 'static,
+    {
+        let keep_markers = |item| match item {
+            Some(change) => Ok(changed(change).map(Some)),
+            None => Ok(Some(None)),
+        };
+        SyncStream::new(self.0.current_first().resubscribing_with_markers().convert(keep_markers, |end| end))
     }
 
     /// Converts this stream into one that automatically starts a new watch after it lags or the client

@@ -9,7 +9,7 @@ use atomix_testkit::loopback::ready;
 use proptest::prelude::*;
 
 use crate::register::loopback;
-use crate::{DistributedMap, DistributedMultiMap, DistributedSet, SetChange};
+use crate::{DistributedMap, DistributedMultiMap, DistributedSet, SetChange, SyncItem};
 
 proptest! {
     // Rule: L12
@@ -134,4 +134,18 @@ fn each_kind_keeps_its_path() {
     let error = ready(DistributedMap::<u8, u8>::open(&session, "/set")).unwrap_err();
     assert!(matches!(error, ResourceError::WrongKind { .. }), "{error}");
     assert!(error.to_string().contains("set"), "{error}");
+}
+
+#[test]
+fn a_set_is_synced_again_after_it_lags() {
+    let mut set: DistributedSet<u8> = ready(DistributedSet::open(&loopback().session(), "/set")).unwrap();
+    set.0 = set.0.with_queue(1);
+    let mut stream = ready(set.watch()).unwrap().syncing();
+    let mut next = || ready(stream.next()).unwrap();
+    assert_eq!([next(), next()], [SyncItem::Restart, SyncItem::Synced]);
+    ready(set.add(&1)).unwrap();
+    ready(set.add(&2)).unwrap();
+    assert_eq!([next(), next()], [SyncItem::Change(SetChange::Added(1)), SyncItem::Restart]);
+    assert_eq!([next(), next()], [1, 2].map(|value| SyncItem::Change(SetChange::Current(value))));
+    assert_eq!(next(), SyncItem::Synced);
 }

@@ -3,8 +3,10 @@
 //! A *reader* is one open HTTP response. All readers with the same caller, resource and filter share a
 //! [`Feed`], which is one subscription in the cluster. The feed's task immediately appends each event to a
 //! buffer called the *ring*, and each reader only keeps a position in that ring. A stalled reader therefore
-//! delays neither the cluster nor other readers, and costs little more than its connection.
+//! delays neither the cluster nor other readers, and costs little more than its connection. The exception is
+//! a [`private`] stream, which has a feed to itself.
 
+mod private;
 mod reader;
 mod ring;
 
@@ -25,6 +27,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, interval, sleep_until};
 use utoipa::IntoParams;
 
+pub(crate) use self::private::private_stream;
 pub(crate) use self::reader::ended_stream;
 pub(crate) use self::ring::Budget;
 use self::ring::Ring;
@@ -139,7 +142,7 @@ where
             client.keep(name, Feed::start(ring, source, client.atomix.clone()))
         }
     };
-    Ok(reader::respond(feed, resume.last.as_deref(), place, caller))
+    Ok(reader::respond(feed, resume.last.as_deref(), place, caller, None))
 }
 
 /// One subscription in the cluster, and a buffer of its recent events.

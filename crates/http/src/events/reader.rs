@@ -12,6 +12,7 @@ use futures_util::stream::unfold;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{Instant, sleep_until};
 
+use super::private::Progress;
 use super::ring::{Ring, end_data};
 use super::{Feed, HEARTBEAT, Resume};
 use crate::callers::Caller;
@@ -36,6 +37,7 @@ pub(super) fn respond(
     last: Option<&str>,
     place: OwnedSemaphorePermit,
     caller: Caller,
+    progress: Option<Progress>,
 ) -> Response {
     let ring = feed.ring.lock();
     let resumed = last.and_then(|id| ring.position_of(id));
@@ -46,7 +48,8 @@ pub(super) fn respond(
     drop(ring);
     let cursor = Cursor { position, offset: 0, is_suspended: false, has_ended: false };
     let is_stopping = caller.shared.is_stopping.subscribe();
-    let reader = Reader { feed, first: Some(first), cursor, changes, is_stopping, _held: (place, caller) };
+    let reader =
+        Reader { feed, first: Some(first), cursor, progress, changes, is_stopping, _held: (place, caller) };
     let chunks = unfold(reader, async |mut reader| Some((reader.next().await?, reader)));
     (HEADERS, Body::from_stream(chunks)).into_response()
 }
@@ -65,6 +68,8 @@ struct Reader {
     feed: Arc<Feed>,
     first: Option<String>,
     cursor: Cursor,
+    /// Set if the feed is private, and thus waits for this reader.
+    progress: Option<Progress>,
     changes: watch::Receiver<()>,
     is_stopping: watch::Receiver<bool>,
     /// The permit that counts this reader toward the stream limit, and the reader's `Caller`. Holding the
@@ -96,7 +101,11 @@ impl Reader {
                 return Some(Ok(self.feed.ring.lock().text("end", &end, self.cursor.position).into()));
             }
             self.changes.mark_unchanged();
-            match self.cursor.read(&self.feed.ring.lock()) {
+            let read = self.cursor.read(&self.feed.ring.lock());
+            if let Some(progress) = &self.progress {
+                progress.send_replace(Some(self.cursor.position));
+            }
+            match read {
                 Ok(chunk) if chunk.is_empty() => {}
                 read => return Some(read.map(Bytes::from)),
             }

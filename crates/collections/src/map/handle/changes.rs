@@ -11,65 +11,18 @@ use atomix_resource::stream::{EventStream, Interruption, StreamEnd};
 use atomix_resource::{Call, Index, ResourceError, Resubscribing};
 use bytes::Bytes;
 use futures_core::Stream;
+use futures_util::stream;
 use serde::de::DeserializeOwned;
 
 use super::backend::MapBackend;
+use super::change::{MapChange, read, typed};
 use super::dispatch::IndexedEvent;
 use super::encoding::Encoding;
-use super::read::read_pair;
+use super::example;
+use super::sync::SyncStream;
 use super::watch::{Registration, ServerWatch, Subscriber};
-use super::{Versioned, example};
-use crate::map::Version;
 use crate::map::error::WatchEnd;
 use crate::map::table::op::{Entry, MapEvent, Page, Scope};
-
-/// An item that a [`MapStream`] yields, usually a change to the map. If you called
-/// [`MapStream::current_first`], an item can also be an entry that already existed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum MapChange<K, V> {
-    /// An entry that already exists, for a key that the stream hasn't reported yet. You only receive this
-    /// variant if you called [`MapStream::current_first`].
-    Current {
-        /// The entry's key.
-        key: K,
-        /// The current value and its version.
-        entry: Versioned<V>,
-    },
-    /// A new key was added. This variant is also used when a write replaces a value that your application
-    /// can't decode.
-    Added {
-        /// The key that was added.
-        key: K,
-        /// The new value and its version.
-        entry: Versioned<V>,
-    },
-    /// An existing key was written. The new value may be equal to the old one.
-    Updated {
-        /// The key that was written.
-        key: K,
-        /// The previous value and its version.
-        old: Versioned<V>,
-        /// The new value and its version.
-        new: Versioned<V>,
-    },
-    /// A key was removed, or its entry expired.
-    Removed {
-        /// The key that was removed.
-        key: K,
-        /// The key's last value and its version.
-        old: Versioned<V>,
-        /// The version (log index) at which the key was removed.
-        version: Version,
-    },
-    /// The map was cleared.
-    ///
-    /// A stream that watches a single key only receives this change if the key existed. A stream that watches
-    /// a range may receive it even if the range was already empty.
-    Cleared {
-        /// The version (log index) at which the map was cleared.
-        version: Version,
-    },
-}
 
 /// A stream of the changes to a map, or to some of its keys, in log order.
 ///
@@ -113,6 +66,8 @@ enum Phase {
     Reading { page: Call<Page>, shown: Option<Bytes> },
     /// Yielding the entries of a page.
     Showing(CurrentPage),
+    /// The last page is exhausted, and the marker for that comes next.
+    Complete,
 }
 
 /// A page of existing entries for a stream that uses `current_first`.
@@ -176,7 +131,8 @@ impl<K: DeserializeOwned, V: DeserializeOwned> MapStream<K, V> {
     /// Each existing entry arrives as a [`MapChange::Current`].
     ///
     /// The entries are fetched in pages as you poll the stream. Between two pages, the stream may yield
-    /// changes to keys that it has already reported.
+    /// changes to keys that it has already reported. If you need to know when the existing entries are
+    /// complete, use [`syncing`](MapStream::syncing) instead.
     ///
     #[doc = example!(r#"
 # use atomix_collections::MapChange;
@@ -204,6 +160,26 @@ assert!(matches!(changes.next().await?, MapChange::Current { key, .. } if key ==
         self
     }
 
+    /// Converts this stream into one that keeps your own copy of the watched keys in sync. It yields the
+    /// existing entries, says when they are complete, and starts over after it lags or the client recovers its
+    /// session. See [`SyncItem`](super::sync::SyncItem) for what to do with each item.
+    ///
+    #[doc = example!(r#"
+# use atomix_collections::{MapChange, SyncItem};
+map.put("a", &1).await?;
+let mut items = map.watch().await?.syncing();
+assert_eq!(items.next().await?, SyncItem::Restart);
+assert!(matches!(items.next().await?, SyncItem::Change(MapChange::Current { key, .. }) if key == "a"));
+assert_eq!(items.next().await?, SyncItem::Synced);
+"#)]
+    pub fn syncing(self) -> SyncStream<MapChange<K, V>>
+    where
+        K: 'static,
+        V: 'static,
+    {
+        SyncStream::new(self.current_first().resubscribing_with_markers())
+    }
+
     /// Converts this stream into one that automatically starts a new watch after it lags or the client
     /// recovers its session.
     ///
@@ -211,8 +187,8 @@ assert!(matches!(changes.next().await?, MapChange::Current { key, .. } if key ==
     /// tell you that changes may be missing.
     ///
     /// If you called [`current_first`](MapStream::current_first), each gap is followed by the entries that
-    /// exist at that point. If you keep a copy of the entries, you must clear it at each gap, since some of
-    /// its keys may have been removed in the meantime.
+    /// exist at that point. Keys that were removed in the meantime aren't reported, so you should use
+    /// [`syncing`](MapStream::syncing) to keep a copy of the entries.
     ///
     #[doc = example!(r#"
 # use atomix_collections::MapChange;
@@ -230,6 +206,17 @@ assert!(matches!(changes.next().await?, StreamItem::Value(MapChange::Added { key
         K: 'static,
         V: 'static,
     {
+        self.resubscribing_with_markers().convert(Ok, |end| end)
+    }
+
+    /// Like `resubscribing`, but the stream yields `None` after the existing entries.
+    pub(crate) fn resubscribing_with_markers(self) -> Resubscribing<Option<MapChange<K, V>>, WatchEnd>
+    where
+        K: 'static,
+        V: 'static,
+    {
+        // `Resubscribing` doesn't poll a stream again after the error that closed it.
+        let with_markers = |mut stream: Self| stream::poll_fn(move |cx| stream.poll_marked(cx).map(Some));
         let subscriber = self.subscriber.clone();
         let is_current_first = self.is_current_first;
         let subscribe = move |present| {
@@ -239,14 +226,16 @@ assert!(matches!(changes.next().await?, StreamItem::Value(MapChange::Added { key
                 let registered =
                     registered.await?.map_err(|refusal| ResourceError::with_effect_of(&refusal))?;
                 let stream = MapStream::new(subscriber, registered);
-                Ok(if is_current_first { stream.current_first() } else { stream })
+                Ok(with_markers(if is_current_first { stream.current_first() } else { stream }))
             }
         };
-        match self.subscriber.backend.clone() {
-            MapBackend::Table(table) => Resubscribing::new(&table, self, interruption, move |present| {
+        let backend = self.subscriber.backend.clone();
+        let first = with_markers(self);
+        match backend {
+            MapBackend::Table(table) => Resubscribing::new(&table, first, interruption, move |present| {
                 subscribe(MapBackend::Table(present))
             }),
-            MapBackend::Legacy(map) => Resubscribing::new(&map, self, interruption, move |present| {
+            MapBackend::Legacy(map) => Resubscribing::new(&map, first, interruption, move |present| {
                 subscribe(MapBackend::Legacy(present))
             }),
         }
@@ -267,6 +256,15 @@ assert!(matches!(changes.next().await?, StreamItem::Value(MapChange::Added { key
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<MapChange<K, V>, WatchEnd>> {
+        loop {
+            if let Some(change) = ready!(self.poll_marked(cx)).transpose() {
+                return Poll::Ready(change);
+            }
+        }
+    }
+
+    /// Polls for the next change, or for the `None` that marks the end of the existing entries.
+    fn poll_marked(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<MapChange<K, V>>, WatchEnd>> {
         if let Some((end, _)) = &self.end {
             return Poll::Ready(Err(end.clone()));
         }
@@ -286,7 +284,7 @@ assert!(matches!(changes.next().await?, StreamItem::Value(MapChange::Added { key
         Poll::Ready(change)
     }
 
-    fn poll_change(&mut self, cx: &mut Context<'_>) -> Poll<Result<MapChange<K, V>, WatchEnd>> {
+    fn poll_change(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<MapChange<K, V>>, WatchEnd>> {
         loop {
             match &mut self.phase {
                 Phase::Changes => {
@@ -295,7 +293,7 @@ assert!(matches!(changes.next().await?, StreamItem::Value(MapChange::Added { key
                         None => ready!(self.poll_event(cx))?,
                     };
                     if self.follow(&event) {
-                        return Poll::Ready(typed(self.encoding, index, event));
+                        return Poll::Ready(typed(self.encoding, index, event).map(Some));
                     }
                 }
                 Phase::Reading { page, shown } => {
@@ -307,8 +305,12 @@ assert!(matches!(changes.next().await?, StreamItem::Value(MapChange::Added { key
                 }
                 Phase::Showing(_) => {
                     if let Some(change) = self.show()? {
-                        return Poll::Ready(Ok(change));
+                        return Poll::Ready(Ok(Some(change)));
                     }
+                }
+                Phase::Complete => {
+                    self.phase = Phase::Changes;
+                    return Poll::Ready(Ok(None));
                 }
             }
         }
@@ -348,7 +350,7 @@ assert!(matches!(changes.next().await?, StreamItem::Value(MapChange::Added { key
             Some((last, registration)) => {
                 Phase::Reading { page: registration.page(Some(&last))?, shown: Some(last) }
             }
-            None => Phase::Changes,
+            None => Phase::Complete,
         };
         Ok(None)
     }
@@ -387,45 +389,6 @@ fn end_of(end: StreamEnd) -> WatchEnd {
         StreamEnd::Lagged => WatchEnd::Lagged,
         _ => WatchEnd::SessionEnded,
     }
-}
-
-fn typed<K, V>(encoding: Encoding, index: Index, event: MapEvent) -> Result<MapChange<K, V>, WatchEnd>
-where
-    K: DeserializeOwned,
-    V: DeserializeOwned,
-{
-    let version = Version::from(index);
-    Ok(match event {
-        MapEvent::Added { key, entry } => {
-            let (key, entry) = read(encoding, &key, &entry)?;
-            MapChange::Added { key, entry }
-        }
-        MapEvent::Updated { key: bytes, old, new } => {
-            let (key, new) = read(encoding, &bytes, &new)?;
-            match read::<K, V>(encoding, &bytes, &old) {
-                Ok((_, old)) => MapChange::Updated { key, old, new },
-                // The application can't decode the old value, so report the key as new.
-                Err(WatchEnd::Unreadable(_)) => MapChange::Added { key, entry: new },
-                Err(end) => return Err(end),
-            }
-        }
-        MapEvent::Removed { key, old } => {
-            let (key, old) = read(encoding, &key, &old)?;
-            MapChange::Removed { key, old, version }
-        }
-        MapEvent::Cleared => MapChange::Cleared { version },
-        MapEvent::Deleted => return Err(WatchEnd::Deleted),
-    })
-}
-
-/// Decodes an entry's key and value, and attaches its version.
-fn read<K, V>(encoding: Encoding, key: &Bytes, entry: &Entry) -> Result<(K, Versioned<V>), WatchEnd>
-where
-    K: DeserializeOwned,
-    V: DeserializeOwned,
-{
-    let (key, value) = read_pair(encoding, key, entry)?;
-    Ok((key, Versioned { value, version: entry.version.into() }))
 }
 
 impl<K: DeserializeOwned, V: DeserializeOwned> Stream for MapStream<K, V> {

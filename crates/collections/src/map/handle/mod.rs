@@ -4,11 +4,13 @@
 //! in its own submodule.
 
 pub(crate) mod backend;
+pub(super) mod change;
 pub(super) mod changes;
 mod dispatch;
 pub(crate) mod encoding;
 mod opening;
 pub(super) mod range;
+pub(super) mod sync;
 pub(super) mod versioned;
 
 // Rustdoc lists the methods in the order of these declarations. The blank lines stop rustfmt from sorting

@@ -1,5 +1,5 @@
-//! Tests of `current_first`. The existing entries and the changes must fit together with no gap or overlap,
-//! even if the map changes between pages.
+//! Tests of `current_first` and `syncing`. The existing entries and the changes must fit together with no gap
+//! or overlap, even if the map changes between pages.
 
 use super::slow::Slow;
 use super::*;
@@ -216,4 +216,96 @@ fn a_stream_ends_if_the_current_entries_cannot_be_read() {
     loopback.close(session.id());
     let mut stream = stream.current_first();
     assert_eq!(taken(&mut stream), [Err(WatchEnd::SessionEnded)]);
+}
+
+proptest! {
+    #[test]
+    fn at_the_marker_the_copy_is_a_state_that_the_map_had(
+        before in proptest::collection::vec(0u8..6, 0..6),
+        steps in proptest::collection::vec(step(), 0..25),
+    ) {
+        let loopback = bulk_loopback();
+        let writer: DistributedMap<u8, Value> =
+            ready(DistributedMap::open(&loopback.session(), "/map")).unwrap();
+        let padding = "v".repeat(PADDING);
+        let mut state = BTreeMap::new();
+        for key in before {
+            ready(writer.put(&key, &(0, padding.clone()))).unwrap();
+            state.insert(key, 0);
+        }
+        let slow = Slow::new(&loopback, false);
+        let map: DistributedMap<u8, Value> =
+            slow.ready(DistributedMap::open(&slow.session(), "/map")).unwrap();
+        let mut stream = slow.ready(map.watch()).unwrap().syncing();
+        prop_assert_eq!(ready(stream.next()), Ok(SyncItem::Restart));
+
+        let (mut copy, mut states, mut markers) = (Copy::default(), vec![state.clone()], 0);
+        let drain = std::iter::repeat_n([Step::Arrive, Step::Take(u8::MAX)], 6).flatten();
+        for (number, step) in (1..).zip(steps.into_iter().chain(drain)) {
+            match step {
+                Step::Put(key) => {
+                    ready(writer.put(&key, &(number, padding.clone()))).unwrap();
+                    state.insert(key, number);
+                }
+                Step::Remove(key) => drop((ready(writer.remove(&key)).unwrap(), state.remove(&key))),
+                Step::Clear => {
+                    ready(writer.clear()).unwrap();
+                    state.clear();
+                }
+                Step::Arrive => drop(slow.arrive()),
+                Step::Take(most) => for _ in 0..most {
+                    let Poll::Ready(item) = poll_once(stream.next()) else { break };
+                    match item.unwrap() {
+                        SyncItem::Change(change) => copy.take(change),
+                        SyncItem::Synced => markers += 1,
+                        SyncItem::Restart => panic!("there is no gap"),
+                    }
+                    let held = BTreeMap::from_iter(copy.held.iter().map(|(key, held)| (*key, held.0)));
+                    prop_assert!(markers == 0 || states.contains(&held), "{:?} isn't in {:?}", held, states);
+                },
+            }
+            states.push(state.clone());
+        }
+        prop_assert_eq!(markers, 1);
+    }
+}
+
+/// Returns a character for each item that the stream yields without waiting.
+fn items(stream: &mut SyncStream<MapChange<u8, u8>>) -> String {
+    let symbol = |item| match item {
+        Ok(SyncItem::Restart) => '[',
+        Ok(SyncItem::Change(MapChange::Current { .. })) => '=',
+        Ok(SyncItem::Change(_)) => '~',
+        Ok(SyncItem::Synced) => ']',
+        Err(WatchEnd::Unreadable(_)) => '?',
+        Err(end) => panic!("{end}"),
+    };
+    std::iter::from_fn(|| match poll_once(stream.next()) {
+        Poll::Ready(item) => Some(symbol(item)),
+        Poll::Pending => None,
+    })
+    .collect()
+}
+
+#[test]
+fn the_marker_follows_the_existing_entries_at_the_start_and_after_a_gap() {
+    let loopback = loopback();
+    let client = loopback.recovering();
+    let session: Arc<dyn Session> = client.clone();
+    let map: DistributedMap<u8, u8> = ready(DistributedMap::open(&session, "/map")).unwrap();
+    let writer: DistributedMap<u8, u16> = ready(DistributedMap::open(&loopback.session(), "/map")).unwrap();
+    // The last value is unreadable as a `u8`.
+    for (key, value) in [(1, 1), (2, 2), (3, 300)] {
+        ready(writer.put(&key, &value)).unwrap();
+    }
+    let watches = [ready(map.watch()), ready(map.watch_key(&1)), ready(map.watch_range(7..))];
+    let mut streams = watches.map(|watch| watch.unwrap().syncing());
+    assert_eq!(streams.each_mut().map(items), ["[==?]", "[=]", "[]"]);
+    ready(writer.put(&1, &0)).unwrap();
+    assert_eq!(streams.each_mut().map(items), ["~", "~", ""]);
+
+    loopback.expire(session.id());
+    ready(writer.remove(&1)).unwrap();
+    loopback.recover(&client);
+    assert_eq!(streams.each_mut().map(items), ["[=?]", "[]", "[]"]);
 }

@@ -3,6 +3,7 @@
 mod batches;
 mod ranges;
 mod spelling;
+mod watch;
 
 use atomix::collections::map::{When, write_versioned};
 use atomix::resource::encoding::Any;

@@ -1,25 +1,18 @@
-//! Routes for listing, clearing and watching a map's entries.
+//! Routes for listing and clearing a map's entries.
 
 use std::ops::Bound;
 
-use atomix::collections::map::{Prefix, range_versioned};
+use atomix::collections::map::range_versioned;
 use atomix::resource::encoding::Any;
-use atomix::{MapChange, MapStream};
 use axum::http::StatusCode;
-use axum::response::Response;
-use futures_util::future::Either;
-use futures_util::stream::unfold;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
-use super::batches::Batches;
-use super::spelling::{hint, with_comment};
+use super::spelling::hint;
 use super::{Map, fenced, key_of, problem};
 use crate::callers::Caller;
 use crate::data::{Freshness, consistency};
-use crate::events::{self, Content, Event, Resume};
 use crate::gateway::Routes;
 use crate::problem::{Problem, Result};
 use crate::request::json::{Data, Json};
@@ -31,7 +24,7 @@ const MAX_PAGE_ENTRIES: u64 = 10_000;
 const PAGE_BYTES: usize = 1 << 20;
 
 pub(super) fn routes() -> Routes {
-    Routes::new().routes(routes!(list_entries, clear_map)).routes(routes!(watch_map))
+    Routes::new().routes(routes!(list_entries, clear_map)).merge(super::watch::routes())
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -216,95 +209,4 @@ async fn clear_map(
     }
     let clear = |map: Map| async move { fenced(map, fence).clear().await.map_err(problem) };
     caller.find(&path, clear).await.map(|_| StatusCode::NO_CONTENT)
-}
-
-#[derive(Debug, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-struct Watch {
-    /// Watches only this key.
-    key: Option<String>,
-    /// Parses `key` as JSON.
-    json_key: Option<bool>,
-    /// Watches only the string keys that start with this prefix.
-    prefix: Option<String>,
-    /// Sends a `settled` event whenever the stream pauses, and the changes so far are whole transactions.
-    batches: Option<bool>,
-}
-
-#[derive(Serialize)]
-struct Change {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<Data>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<Data>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    old: Option<Data>,
-    version: u64,
-}
-
-fn event_of(change: MapChange<Any, Any>) -> Result<Event> {
-    let (name, key, value, old, version) = match change {
-        MapChange::Current { key, entry } | MapChange::Added { key, entry } => {
-            ("added", Some(key), Some(entry.value), None, entry.version)
-        }
-        MapChange::Updated { key, old, new } => {
-            ("updated", Some(key), Some(new.value), Some(old.value), new.version)
-        }
-        MapChange::Removed { key, old, version } => ("removed", Some(key), None, Some(old.value), version),
-        MapChange::Cleared { version } => ("cleared", None, None, None, version),
-    };
-    let [key, value, old] = [key, value, old].map(|any| any.map(Data));
-    Event::new(name, &Change { key, value, old, version: version.index().0 })
-}
-
-/// Streams changes to the map.
-///
-/// The events are `added`, `updated`, `removed` and `cleared`, and use the fields `key`, `value`, `old` and
-/// `version`. To keep a copy of the map, read its entries after the `ready` event and again after each `gap`
-/// event.
-#[utoipa::path(get, path = "/v1/maps/events/{*path}", tag = "maps", params(At, Watch, Resume), responses(
-    (status = 200, description = "Server-sent events", content_type = "text/event-stream"),
-))]
-async fn watch_map(
-    caller: Caller,
-    At(path): At,
-    Params(watch): Params<Watch>,
-    resume: Resume,
-) -> Result<Response> {
-    let key = &watch.key.as_deref().map(|key| key_of(key, watch.json_key)).transpose()?;
-    let prefix = watch.prefix.as_deref();
-    let subscribe = async {
-        let map: Map = caller.client().await?.atomix.get(&path).await?;
-        let changes = match (key, prefix) {
-            (None, None) => map.watch().await?,
-            (Some(key), None) => map.watch_key(key).await?,
-            (None, Some(prefix)) => map.watch_range(Prefix(prefix)).await?,
-            (Some(_), Some(_)) => {
-                return Err(Problem::malformed("`key` and `prefix` can't be used together"));
-            }
-        };
-        Ok(if watch.batches == Some(true) {
-            Either::Left(unfold(Batches::new(&map, changes), |mut batches: Batches| async move {
-                let settled = || Event::new("settled", &json!({}));
-                Some((batches.next().await.and_then(|change| change.map_or_else(settled, event_of)), batches))
-            }))
-        } else {
-            Either::Right(unfold(changes, |mut changes: MapStream<Any, Any>| async move {
-                Some((changes.next().await.map_err(Problem::from).and_then(event_of), changes))
-            }))
-        })
-    };
-    let response = events::stream(
-        caller.clone(),
-        &format!("map {path} {watch:?}"),
-        (Content::Changes, resume),
-        Box::pin(subscribe),
-    )
-    .await?;
-    let is_misspelled = match (key, watch.json_key) {
-        (Some(key), None) => Box::pin(hint(&caller, &path, key)).await.is_some(),
-        _ => false,
-    };
-    Ok(if is_misspelled { with_comment(response) } else { response })
 }

@@ -77,6 +77,10 @@ pub(super) fn streams_and_views() -> Table {
             waits next: map.watch().await?.next().await?;
             calls resubscribing: map.watch().await?.current_first().resubscribing().next().await?;
             calls current_first: map.watch().await?.current_first().next().await?;
+            calls syncing: map.watch().await?.syncing().next().await?;
+        }
+        SyncStream {
+            calls next: { let mut items = map.watch().await?.syncing(); while !matches!(items.next().await?, atomix::SyncItem::Synced) {} };
         }
         DistributedMap {
             calls watch: map.watch().await?;

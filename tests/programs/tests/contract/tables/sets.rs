@@ -48,6 +48,7 @@ pub(super) fn set() -> Table {
             waits next: set.watch().await?.next().await?;
             calls resubscribing: set.watch().await?.current_first().resubscribing().next().await?;
             calls current_first: set.watch().await?.current_first().next().await?;
+            calls syncing: set.watch().await?.syncing().next().await?;
         }
     })
 }
