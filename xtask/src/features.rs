@@ -47,3 +47,14 @@ fn binaries_benchmarks_and_users_programs_lack_the_clock_for_tests() {
     assert!(!has_clock("--package atomix-cli --package atomix --package atomix-storage-redb"));
     assert!(!has_clock("--package bench --package instructions"));
 }
+
+#[test]
+fn a_map_client_builds_neither_the_server_nor_the_queues() {
+    let unwanted = |selection: &str| {
+        let packages = tree(&format!("{WITHOUT_TESTS} --package example-map-client {selection}"));
+        let parts = ["atomix-raft ", "atomix-engine ", "atomix-server ", "queues]"];
+        parts.map(|part| packages.iter().any(|line| line.contains(part)))
+    };
+    assert_eq!(unwanted(""), [false; 4]);
+    assert_eq!(unwanted("--features atomix/default"), [true; 4]);
+}

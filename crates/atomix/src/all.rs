@@ -16,13 +16,13 @@ pub use crate::admin::{
 #[cfg(all(unix, feature = "file"))]
 #[doc(no_inline)]
 pub use crate::backup::restore;
-#[cfg(feature = "collections")]
+#[cfg(feature = "maps")]
 #[doc(no_inline)]
 pub use crate::collections::map::{MapChange, MapError, MapStream, MapView, SyncItem, SyncStream, WatchEnd};
-#[cfg(feature = "collections")]
+#[cfg(feature = "queues")]
 #[doc(no_inline)]
 pub use crate::collections::queue::{self, QueueChange, QueueError, QueueSettings, QueueStream, Taken};
-#[cfg(feature = "collections")]
+#[cfg(feature = "maps")]
 #[doc(no_inline)]
 pub use crate::collections::set::{SetChange, SetStream};
 #[cfg(feature = "coordination")]
@@ -36,7 +36,7 @@ pub use crate::coordination::{
     Elections, Fence, FenceError, Leadership, LockError, LockGuard, Permit, Rate, RateLimitError, ReadGuard,
     Token, shards,
 };
-#[cfg(unix)]
+#[cfg(all(unix, feature = "server"))]
 #[doc(no_inline)]
 pub use crate::extension::{LocalReader, LocalState};
 #[doc(no_inline)]

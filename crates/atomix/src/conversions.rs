@@ -26,7 +26,7 @@ macro_rules! by_effect {
 }
 
 by_effect!(BadConfiguration, ChangeRefused, EncodingError, PermissionRefusal, Refusal, TransferRefused);
-#[cfg(feature = "collections")]
+#[cfg(feature = "maps")]
 by_effect!(atomix_collections::MapRefusal, atomix_collections::Unreadable);
 #[cfg(feature = "cron")]
 by_effect!(atomix_collections::queue::ScheduleError);
@@ -37,14 +37,14 @@ by_effect!(atomix_coordination::shards::ShardsRefusal);
 #[cfg(feature = "variables")]
 by_effect!(atomix_variables::Overflow);
 
-#[cfg(feature = "collections")]
+#[cfg(feature = "queues")]
 impl From<atomix_collections::queue::op::Full> for Error {
     fn from(_: atomix_collections::queue::op::Full) -> Self {
         crate::QueueError::Full.into()
     }
 }
 
-#[cfg(feature = "collections")]
+#[cfg(feature = "queues")]
 impl From<atomix_collections::queue::op::Rejected> for Error {
     fn from(rejected: atomix_collections::queue::op::Rejected) -> Self {
         match rejected {

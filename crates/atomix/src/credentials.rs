@@ -39,10 +39,7 @@ pub struct Credentials {
 /// References to a transport's TLS and access token layers. A running server uses them to replace its
 /// credentials.
 #[derive(Debug, Default)]
-#[cfg_attr(
-    not(unix),
-    allow(dead_code, reason = "only servers renew credentials, and servers run only on Unix")
-)]
+#[cfg_attr(not(all(unix, feature = "server")), allow(dead_code, reason = "only servers renew credentials"))]
 pub(crate) struct Renewal {
     #[cfg(feature = "tls")]
     pub(crate) tls: Option<TlsTransport>,
@@ -60,7 +57,7 @@ impl std::fmt::Debug for CustomTransport {
 }
 
 impl Credentials {
-    #[cfg_attr(not(unix), allow(dead_code, reason = "only servers call this, and servers run only on Unix"))]
+    #[cfg_attr(not(all(unix, feature = "server")), allow(dead_code, reason = "only servers call this"))]
     pub(crate) fn has_custom_transport(&self) -> bool {
         self.inner.is_some()
     }

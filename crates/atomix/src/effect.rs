@@ -85,13 +85,14 @@ const TYPES: &[&[Downcast]] = &[
     ],
     #[cfg(all(unix, feature = "file"))]
     &[effect_as::<crate::backup::BackupError>],
-    #[cfg(feature = "collections")]
+    #[cfg(feature = "maps")]
     &[
         effect_as::<crate::MapError>,
-        effect_as::<crate::QueueError>,
         effect_as::<crate::WatchEnd>,
         effect_as::<crate::collections::Unreadable>,
     ],
+    #[cfg(feature = "queues")]
+    &[effect_as::<crate::QueueError>],
     #[cfg(feature = "cron")]
     &[effect_as::<crate::queue::ScheduleError>],
     #[cfg(feature = "coordination")]

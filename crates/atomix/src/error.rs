@@ -1,20 +1,20 @@
 //! The crate's `Error` type, and conversions to it from client, server and storage errors.
 
 use std::fmt;
-#[cfg(unix)]
+#[cfg(all(unix, feature = "server"))]
 use std::path::Path;
 use std::path::PathBuf;
 
 use atomix_client::{ClientError, Denial, DifferentClusters};
-#[cfg(unix)]
+#[cfg(all(unix, feature = "server"))]
 use atomix_host::files::{self, Need};
 use atomix_protocol::text::brief;
 use atomix_resource::grant::Lost;
 use atomix_resource::stream::StreamEnd;
 use atomix_resource::{CallError, Effect, HasEffect, Reason, ResourceError, TransactionError};
-#[cfg(unix)]
+#[cfg(all(unix, feature = "server"))]
 use atomix_server::ServerError;
-#[cfg(unix)]
+#[cfg(all(unix, feature = "server"))]
 use atomix_storage::StorageError;
 
 /// An error from a client, a resource handle or an embedded server.
@@ -364,7 +364,7 @@ impl fmt::Display for DirectoryProblem {
     }
 }
 
-#[cfg(unix)]
+#[cfg(all(unix, feature = "server"))]
 impl Error {
     /// Converts an error from opening or reading a storage. `path` is the data directory, if there is one.
     pub(crate) fn opening(path: Option<&Path>, error: StorageError) -> Self {
@@ -444,7 +444,7 @@ impl Error {
 }
 
 /// Returns the message of `error`. If a file's owner or mode may have caused the error, adds how to fix that.
-#[cfg(unix)]
+#[cfg(all(unix, feature = "server"))]
 fn with_obstacle(error: &StorageError, path: &Path, need: Need) -> String {
     let may_be_denied = matches!(error, StorageError::Failed(_) | StorageError::Unusable(_));
     match may_be_denied.then(|| files::obstacle(path, need)).flatten() {

@@ -16,5 +16,5 @@
 pub use atomix_storage::{Space, Storage};
 pub use atomix_transport::Transport;
 
-#[cfg(unix)]
+#[cfg(all(unix, feature = "server"))]
 pub use crate::replica::{LocalReader, LocalState};

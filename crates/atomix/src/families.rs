@@ -6,7 +6,7 @@ use atomix_resource::Registry;
 /// Returns a registry with all built-in resource types that are enabled in this build.
 pub(crate) fn families() -> Registry {
     let registry = Registry::new().with::<crate::permissions::Permissions>();
-    #[cfg(feature = "collections")]
+    #[cfg(feature = "maps")]
     let registry = atomix_collections::register(registry);
     #[cfg(feature = "coordination")]
     let registry = atomix_coordination::register(registry);

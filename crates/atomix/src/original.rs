@@ -83,7 +83,7 @@ impl Error {
     /// ```
     #[must_use]
     pub fn is_fenced(&self) -> bool {
-        #[cfg(feature = "collections")]
+        #[cfg(feature = "maps")]
         if let Some(crate::MapError::Fenced(_)) = self.downcast_ref() {
             return true;
         }

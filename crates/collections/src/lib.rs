@@ -15,7 +15,8 @@
 //! tests can use a loopback session that doesn't need a cluster. Replication itself is implemented outside
 //! this crate.
 //!
-//! Use [`register()`] to add these resource types to a server.
+//! Use [`register()`] to add these resource types to a server. The queues need the `queues` feature, which is
+//! on by default.
 
 // Each resource has its own directory, in which `mod` documents the guarantees, `op` defines the wire format,
 // `state` runs on the servers and `handle` runs on the clients. Maps, sets and multimaps share the operations
@@ -29,6 +30,7 @@
 pub mod legacy;
 pub mod map;
 pub mod multimap;
+#[cfg(feature = "queues")]
 pub mod queue;
 mod register;
 pub mod set;
@@ -41,6 +43,7 @@ pub use crate::map::{
     Versioned, WatchEnd,
 };
 pub use crate::multimap::DistributedMultiMap;
+#[cfg(feature = "queues")]
 pub use crate::queue::{DistributedQueue, DistributedTaskQueue, QueueError, Taken};
 pub use crate::register::register;
 pub use crate::set::{DistributedSet, SetChange, SetStream};

@@ -4,6 +4,7 @@ use atomix_resource::Registry;
 
 use crate::legacy::map::MapState;
 use crate::map::table::{MultiMaps, Sets, Table};
+#[cfg(feature = "queues")]
 use crate::queue::Queue;
 
 /// Adds the resource types for maps, sets, multimaps and queues to `registry`, so that a server can host
@@ -18,7 +19,10 @@ use crate::queue::Queue;
 #[must_use]
 pub fn register(registry: Registry) -> Registry {
     let registry = registry.with::<MapState>().with::<Table>();
-    registry.with::<Table<Sets>>().with::<Table<MultiMaps>>().with::<Queue>()
+    let registry = registry.with::<Table<Sets>>().with::<Table<MultiMaps>>();
+    #[cfg(feature = "queues")]
+    let registry = registry.with::<Queue>();
+    registry
 }
 
 /// Returns an in-process test cluster that checks whether each resource type in this crate is restored

@@ -45,11 +45,7 @@ enum Task {
     },
     #[command(subcommand)]
     Etcd(etcd::Check),
-    Examples {
-        /// Build the smallest example from nothing, and print how long it takes
-        #[arg(long)]
-        build_time: bool,
-    },
+    Examples,
     Manual(manual::Arguments),
     Schema(schema::Arguments),
     /// What the pages of the manual get when they call cargo
@@ -89,8 +85,7 @@ fn run(task: Task) -> Result<End> {
         Task::Flips(arguments) => faults::flips::run(arguments),
         Task::FullDisk(arguments) => server::run(faults::full::run(&arguments)),
         Task::Released { action } => server::run(released::run(action)),
-        Task::Examples { build_time: true } => examples::build_from_nothing(),
-        Task::Examples { build_time: false } => examples::run(),
+        Task::Examples => examples::run(),
         Task::Etcd(check) => etcd::run(&check),
         Task::Manual(arguments) => manual::run(&arguments),
         Task::Schema(arguments) => server::run(schema::run(&arguments)),

@@ -2,21 +2,17 @@
 //!
 //! The resources are grouped into *families*, such as collections, each of which has its own Cargo feature.
 
-#[cfg(feature = "collections")]
-mod collections {
-    use atomix_collections::queue::QueueSettings;
-    use atomix_collections::{
-        DistributedMap, DistributedMultiMap, DistributedQueue, DistributedSet, DistributedTaskQueue,
-        MapError, QueueError, WatchEnd,
-    };
+#[cfg(feature = "maps")]
+mod maps {
+    use atomix_collections::{DistributedMap, DistributedMultiMap, DistributedSet, MapError, WatchEnd};
+    use atomix_resource::ResourceError;
     use atomix_resource::stream::StreamEnd;
-    use atomix_resource::{ResourceError, Sharing};
     use serde::Serialize;
     use serde::de::DeserializeOwned;
 
     use crate::{Atomix, Error};
 
-    /// # Collections
+    /// # Maps and sets
     impl Atomix {
         /// Opens the [map](crate::collections::map) at `path`, creating it if it doesn't exist.
         ///
@@ -45,7 +41,41 @@ mod collections {
         pub async fn multimap<K, V>(&self, path: &str) -> Result<DistributedMultiMap<K, V>, Error> {
             self.get(path).await
         }
+    }
 
+    impl From<MapError> for Error {
+        fn from(error: MapError) -> Self {
+            match error {
+                MapError::Resource(error) => Error::Resource(error),
+                other => Error::with_effect_of(&other),
+            }
+        }
+    }
+
+    impl From<WatchEnd> for Error {
+        fn from(end: WatchEnd) -> Self {
+            match end {
+                WatchEnd::Lagged => Error::StreamEnded(StreamEnd::Lagged),
+                WatchEnd::SessionEnded => Error::SessionEnded,
+                WatchEnd::Deleted => Error::Resource(ResourceError::Deleted),
+                WatchEnd::Undecodable => Error::Resource(ResourceError::Undecodable),
+                WatchEnd::Unread(error) => Error::Resource(error),
+                other => Error::with_effect_of(&other),
+            }
+        }
+    }
+}
+
+#[cfg(feature = "queues")]
+mod queues {
+    use atomix_collections::queue::QueueSettings;
+    use atomix_collections::{DistributedQueue, DistributedTaskQueue, QueueError};
+    use atomix_resource::Sharing;
+
+    use crate::{Atomix, Error};
+
+    /// # Queues
+    impl Atomix {
         /// Opens the [queue](crate::queue) at `path`, creating it if it doesn't exist.
         ///
         /// You take items from this queue in your own loop. If you want workers that run and retry jobs for
@@ -80,28 +110,6 @@ mod collections {
             match error {
                 QueueError::Resource(error) => Error::Resource(error),
                 QueueError::Ended(end) => Error::StreamEnded(end),
-                other => Error::with_effect_of(&other),
-            }
-        }
-    }
-
-    impl From<MapError> for Error {
-        fn from(error: MapError) -> Self {
-            match error {
-                MapError::Resource(error) => Error::Resource(error),
-                other => Error::with_effect_of(&other),
-            }
-        }
-    }
-
-    impl From<WatchEnd> for Error {
-        fn from(end: WatchEnd) -> Self {
-            match end {
-                WatchEnd::Lagged => Error::StreamEnded(StreamEnd::Lagged),
-                WatchEnd::SessionEnded => Error::SessionEnded,
-                WatchEnd::Deleted => Error::Resource(ResourceError::Deleted),
-                WatchEnd::Undecodable => Error::Resource(ResourceError::Undecodable),
-                WatchEnd::Unread(error) => Error::Resource(error),
                 other => Error::with_effect_of(&other),
             }
         }

@@ -19,7 +19,7 @@ use atomix_transport::Transport;
 use tokio::sync::{Notify, OnceCell, watch};
 
 pub use self::builder::AtomixBuilder;
-#[cfg(unix)]
+#[cfg(all(unix, feature = "server"))]
 pub(crate) use self::builder::check_command_bytes;
 pub(crate) use self::first_connection::FirstConnection;
 use crate::guests::GuestRoutes;
@@ -97,7 +97,7 @@ impl Atomix {
 
     /// Returns `true` if the client's session has ended and the client won't open another one. Returns
     /// `false` if the client hasn't connected yet.
-    #[cfg(unix)]
+    #[cfg(all(unix, feature = "server"))]
     pub(crate) fn has_ended_permanently(&self) -> bool {
         self.inner.client.get().is_some_and(|client| {
             let session = client.session();

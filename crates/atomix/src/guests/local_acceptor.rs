@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use atomix_transport::{Connection, Listener, MemoryNetwork, Transport, TransportError};
 use tokio::sync::mpsc;
 
-#[cfg(all(unix, feature = "tls"))]
+#[cfg(all(unix, feature = "server", feature = "tls"))]
 pub(super) use self::listening::with_acceptor;
 use crate::Address;
 
@@ -18,7 +18,7 @@ const REMOTE: &str = "gateway";
 /// Passes in-memory connections to the embedded server's listener.
 #[derive(Clone)]
 #[cfg_attr(
-    not(all(unix, feature = "tls")),
+    not(all(unix, feature = "server", feature = "tls")),
     allow(dead_code, reason = "only servers that use TLS have an acceptor")
 )]
 pub(crate) struct LocalAcceptor(mpsc::Sender<Connection>);
@@ -64,7 +64,7 @@ pub(super) fn no_listener(address: &str) -> TransportError {
     }
 }
 
-#[cfg(all(unix, feature = "tls"))]
+#[cfg(all(unix, feature = "server", feature = "tls"))]
 mod listening {
     use std::sync::Arc;
     use std::time::SystemTime;

@@ -111,7 +111,7 @@ impl GuestRoutes {
 
     /// Prepares the transport that an embedded server listens on. With TLS, also returns an acceptor, which
     /// the gateway uses to open in-memory connections to that server for its guests.
-    #[cfg(unix)]
+    #[cfg(all(unix, feature = "server"))]
     pub(crate) fn with_acceptor(
         &self,
         transport: Arc<dyn Transport>,
