@@ -116,7 +116,7 @@ impl Authority {
         let uri = Fields::parse(own).ok().and_then(|mut fields| fields.uris.pop()).ok_or_else(foreign)?;
         let authority = Authority {
             cluster: uri[SCHEME.len()..].into(),
-            certificate: String::from_utf8_lossy(&certificate.bytes).into(),
+            certificate: certificate.text.clone(),
             key: key.serialize_pem(),
             issuer: Issuer::new(ca_params(&key), key),
         };

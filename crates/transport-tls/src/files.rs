@@ -192,24 +192,25 @@ impl fmt::Debug for Source {
 
 impl Source {
     pub(crate) fn read(&self, purpose: &str) -> Result<Pem, TlsError> {
-        let mut pem = Pem { file: format!("TLS {purpose} {self:?}"), bytes: Vec::new() };
+        let file = format!("TLS {purpose} {self:?}");
+        let mut bytes = Vec::new();
         match self {
-            Source::Memory(bytes) => pem.bytes.clone_from(bytes),
+            Source::Memory(data) => bytes.clone_from(data),
             Source::File(path) if files::looks_like_secret(path) => {
                 return Err(TlsError::Invalid(format!("the TLS {purpose} {}", files::SECRET_AS_PATH)));
             }
             Source::File(path) => {
-                let read =
-                    File::open(path).and_then(|file| file.take(FILE_BYTES).read_to_end(&mut pem.bytes));
-                read.map_err(|error| {
-                    pem.error(match files::explain(&error, path, Need::Read) {
+                let read = File::open(path).and_then(|file| file.take(FILE_BYTES).read_to_end(&mut bytes));
+                read.map_err(|error| TlsError::File {
+                    file: file.clone(),
+                    reason: match files::explain(&error, path, Need::Read) {
                         Some(cause) => format!("can't read the file: {error}: {cause}"),
                         None => format!("can't read the file: {error}. Check the path and its permissions"),
-                    })
+                    },
                 })?;
             }
         }
-        Ok(pem)
+        Ok(Pem { file, text: encoding_rs::UTF_8.decode(&bytes).0.into_owned() })
     }
 }
 
@@ -227,7 +228,7 @@ pub(crate) struct Contents {
 #[derive(PartialEq)]
 pub(crate) struct Pem {
     pub(crate) file: String,
-    pub(crate) bytes: Vec<u8>,
+    pub(crate) text: String,
 }
 
 impl Pem {
@@ -241,29 +242,25 @@ impl Pem {
     }
 
     pub(crate) fn key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
-        let text = String::from_utf8_lossy(&self.bytes);
-        if text.contains("BEGIN ENCRYPTED") || text.contains("4,ENCRYPTED") {
+        if self.text.contains("BEGIN ENCRYPTED") || self.text.contains("4,ENCRYPTED") {
             return Err(self.error("the key is encrypted. Decrypt it with `openssl pkey -in FILE -out NEW`"));
         }
         Ok(self.sections("PRIVATE KEY", "pkey")?.swap_remove(0))
     }
 
     fn sections<T: PemObject>(&self, kind: &str, tool: &str) -> Result<Vec<T>, TlsError> {
-        // Tolerate the byte order marks and indentation that editors add. Also start a new line before each
-        // section, because `cat` joins two lines if a file doesn't end with a newline.
-        let text = String::from_utf8_lossy(&self.bytes).replace("-----BEGIN", "\n-----BEGIN");
-        let lines: Vec<&str> = text.split(['\r', '\n', '\u{feff}']).map(str::trim).collect();
+        // Tolerate the indentation that editors add. Also start a new line before each section, because `cat`
+        // joins two lines if a file doesn't end with a newline.
+        let text = self.text.replace("-----BEGIN", "\n-----BEGIN");
+        let lines: Vec<&str> = text.split(['\r', '\n']).map(str::trim).collect();
         let sections: Result<Vec<T>, _> = T::pem_slice_iter(lines.join("\n").as_bytes()).collect();
-        Err(self.error(match (sections, &self.bytes[..]) {
+        Err(self.error(match (sections, self.text.as_bytes()) {
             (Ok(sections), _) if !sections.is_empty() => return Ok(sections),
             (Err(_), _) => "the PEM data is corrupt or truncated. Copy the file again".into(),
             (_, [0x30, ..]) => format!(
                 "the file looks like DER, not PEM. Convert it with `openssl {tool} -inform DER -in FILE \
                  -out NEW`"
             ),
-            (_, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) => {
-                "the file is encoded as UTF-16. Save it as UTF-8".into()
-            }
             _ => format!("the file has no `-----BEGIN {kind}-----` line. Check that it is the right file"),
         }))
     }

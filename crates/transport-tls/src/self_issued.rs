@@ -72,7 +72,7 @@ mod issuing {
         let now = SystemTime::now();
         let validity = Validity::between((now - VALID_FOR).max(UNIX_EPOCH), now + VALID_FOR);
         let issued = authority.issue(params, "server", &Vec::from_iter(own.chain([ANY_SERVER])), validity)?;
-        let pem = |text: &str| Pem { file: "self-issued TLS certificate".into(), bytes: text.into() };
+        let pem = |text: &str| Pem { file: "self-issued TLS certificate".into(), text: text.into() };
         Ok((pem(issued.certificate_pem()), pem(issued.key_pem())))
     }
 

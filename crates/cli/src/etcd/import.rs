@@ -9,6 +9,7 @@ use atomix_service::internal::set;
 use crate::args::{Etcd, EtcdImport};
 use crate::client::session;
 use crate::exit::{Failure, Result, failure, note, say};
+use crate::resources::tasks::input::decode;
 
 /// The minimum interval between progress messages.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -61,13 +62,13 @@ fn configure(args: &EtcdImport) -> Result<Import> {
     Ok(if args.despite_changes { import.despite_changes() } else { import })
 }
 
-/// Reads a text file and strips its byte order mark, if any.
+/// Reads a text file. Errors name the flag instead of the path, because the user may have passed the key or
+/// password itself.
 fn read(flag: &str, file: &Path) -> Result<String> {
-    let text = std::fs::read_to_string(file).map_err(|error| {
-        // Name the flag instead of the path, because the user may have passed the key or password itself.
+    let bytes = std::fs::read(file).map_err(|error| {
         failure!(Usage, "can't read the file in {flag}: {error}; pass the path of a readable UTF-8 text file")
     })?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    decode(&bytes).map_err(|line| failure!(Usage, "line {line} of the file in {flag} is not valid UTF-8"))
 }
 
 fn explain(error: ImportError) -> Failure {

@@ -26,7 +26,8 @@ pub(crate) fn typed(text: &str, is_json: bool) -> Result<Any> {
     if !is_json {
         return Ok(Any::Text(text.into()));
     }
-    let text = text_file::without_marks(text);
+    // An argument such as `"$(cat file)"` can start with a byte order mark.
+    let text = text.trim_start_matches('\u{feff}');
     if let Some(integer) = too_long_integer(text).map(excerpt) {
         bail!(
             Usage,
@@ -91,7 +92,7 @@ fn read_source(argument: Option<&str>, file: Option<&Path>, is_json: bool) -> Re
         );
     }
     if is_json {
-        let text = text_file::decode(bytes).map_err(|line| {
+        let text = text_file::decode(&bytes).map_err(|line| {
             failure!(
                 Usage,
                 "the value is not JSON: line {line} of {source} is not valid UTF-8; save it as \
@@ -184,7 +185,7 @@ mod tests {
             std::fs::write(&file, bytes).unwrap();
             read_source(None, Some(file.path()), is_json)
         };
-        let text = "\u{feff}[\"zoë 🦀\",\r\n18446744073709551616]\r\n\x1a";
+        let text = "\u{feff}[\"zoë 🦀\",\r\n18446744073709551616]\r\n";
         let expected = Any::List(vec![Any::Text("zoë 🦀".into()), Any::Unsigned(1 << 64)]);
         let utf16 = |unit: fn(u16) -> [u8; 2]| Vec::from_iter(text.encode_utf16().flat_map(unit));
         for bytes in [Vec::from(text), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {

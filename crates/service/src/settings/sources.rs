@@ -13,7 +13,7 @@ use crate::error::{Result, invalid};
 /// The maximum size of a file that `read_text` accepts.
 const FILE_BYTES: u64 = 1 << 20;
 
-/// Reads a UTF-8 or UTF-16 text file, removing any byte order mark and converting line endings to `\n`.
+/// Reads a file in UTF-8, or UTF-16 with a byte order mark, and converts its line endings to `\n`.
 pub fn read_text(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(FILE_BYTES + 1).read_to_end(&mut bytes));
@@ -24,16 +24,12 @@ pub fn read_text(path: &Path) -> Result<String, String> {
     if bytes.len() as u64 > FILE_BYTES {
         return Err("the file is larger than 1 MiB; check that the path is correct".into());
     }
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        String::from_utf16_lossy(&Vec::from_iter(bytes.as_chunks().0.iter().copied().map(unit)))
-    };
-    let text = match bytes[..] {
-        [0xff, 0xfe, ..] | [_, 0, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, ..] => utf16(u16::from_be_bytes),
-        // Decode lossily, because text in another encoding is harmless if it only appears in a comment.
-        _ => String::from_utf8_lossy(&bytes).into_owned(),
-    };
-    Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
+    // Decode lossily, because text in another encoding is harmless if it only appears in a comment.
+    let (text, ..) = encoding_rs::UTF_8.decode(&bytes);
+    if text.contains('\0') {
+        return Err("the file is not valid UTF-8: save it as UTF-8".into());
+    }
+    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
 /// Returns the name of the environment variable for a setting, such as `ATOMIX_DATA_DIR` for `data-dir`.

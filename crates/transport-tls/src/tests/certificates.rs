@@ -159,9 +159,13 @@ fn unusable_files_are_named_at_the_start() {
         says(start().unwrap_err(), words);
         says(start().unwrap_err(), "own.pem");
     }
-    let untidy =
-        format!("\u{feff}{}{certificate}Bag Attributes\n\u{feff}{key}", world.ca.certificate_pem().trim());
+    let untidy = format!(
+        "\u{feff}{}\u{feff}{certificate}Bag Attributes\n\u{feff}{key}",
+        world.ca.certificate_pem().trim()
+    );
     fs::write(&path, untidy.replace('\n', " \r\n  ")).unwrap();
+    start().unwrap();
+    fs::write(&path, Vec::from_iter(untidy.encode_utf16().flat_map(u16::to_le_bytes))).unwrap();
     start().unwrap();
     says(Authority::from_pem(world.ca.certificate_pem(), key).unwrap_err(), "does not match");
 }

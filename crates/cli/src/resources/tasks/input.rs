@@ -26,34 +26,17 @@ pub(crate) fn read(file: &Path) -> Result<String> {
     if length.map_err(|error| failure!("can't read {source}: {error}"))? as u64 > FILE_BYTES {
         bail!("not done: {source} is larger than {} MiB; split it into smaller parts", FILE_BYTES >> 20);
     }
-    decode(bytes)
+    decode(&bytes)
         .map_err(|line| failure!(Usage, "line {line} of {source} is not valid UTF-8: save it as UTF-8"))
 }
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark. On failure, returns the number of the first invalid line.
-pub(crate) fn decode(bytes: Vec<u8>) -> Result<String, usize> {
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, odd) = rest.as_chunks();
-        let characters = char::decode_utf16(pairs.iter().copied().map(unit));
-        characters.map(|character| character.unwrap_or('\0')).chain(odd.iter().map(|_| '\0')).collect()
-    };
-    // Mark invalid input with a NUL, and then search for it. A real NUL is an error too, because it indicates
-    // a binary file or UTF-16 without a byte order mark.
-    let text: String = match &bytes[..] {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ => String::from_utf8(bytes).unwrap_or_else(|error| {
-            String::from_utf8_lossy(&error.as_bytes()[..error.utf8_error().valid_up_to()]).into_owned() + "\0"
-        }),
-    };
-    let fault = lines(&text).find(|(_, line)| line.contains('\0')).map(|(number, _)| number);
-    fault.map_or(Ok(text), Err)
-}
-
-/// Removes the byte order mark that Windows tools put at the start of a file, and the Ctrl-Z that DOS puts at
-/// the end.
-pub(crate) fn without_marks(text: &str) -> &str {
-    text.trim_start_matches('\u{feff}').trim_end_matches('\x1a')
+pub(crate) fn decode(bytes: &[u8]) -> Result<String, usize> {
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    // NUL and Ctrl-Z indicate a binary file, or UTF-16 without a byte order mark. They must not become tasks.
+    let is_invalid = |c| matches!(c, '\0' | '\x1a') || (is_malformed && c == char::REPLACEMENT_CHARACTER);
+    let fault = lines(&text).find(|(_, line)| line.contains(is_invalid)).map(|(number, _)| number);
+    fault.map_or_else(|| Ok(text.into_owned()), Err)
 }
 
 /// Returns the nonblank lines with their line numbers. Lines can end with LF, CRLF or CR.
@@ -61,9 +44,8 @@ pub(crate) fn without_marks(text: &str) -> &str {
 /// Trailing spaces are removed because editors don't show them. Trailing tabs are kept because they may
 /// separate empty fields.
 pub(super) fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    // DOS ends files with Ctrl-Z. Concatenated files can have a byte order mark at the start of any line.
-    let lines =
-        text.trim_end_matches('\x1a').split('\n').flat_map(|line| line.trim_end_matches('\r').split('\r'));
+    // Concatenated files can have a byte order mark at the start of any line.
+    let lines = text.split('\n').flat_map(|line| line.trim_end_matches('\r').split('\r'));
     (1..)
         .zip(lines.map(|line| line.trim_start_matches('\u{feff}').trim_end_matches(' ')))
         .filter(|(_, line)| !line.trim().is_empty())
@@ -79,7 +61,7 @@ mod tests {
             |unit: fn(u16) -> [u8; 2]| "\u{feff}ada\r\nzoë b\r\n".encode_utf16().flat_map(unit).collect();
         let texts = [
             "ada\nzoë b",
-            "ada\r\nzoë b\r\n\x1a",
+            "ada\r\nzoë b\r\n",
             "ada\rzoë b\r",
             "ada \r\nzoë b  \n",
             "\u{feff}ada\n\u{feff}zoë b\n",
@@ -88,15 +70,17 @@ mod tests {
         for bytes in
             texts.map(Vec::from).into_iter().chain([utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)])
         {
-            let text = decode(bytes).unwrap();
+            let text = decode(&bytes).unwrap();
             assert_eq!(Vec::from_iter(lines(&text).map(|(_, line)| line)), ["ada", "zoë b"], "{text:?}");
         }
     }
 
     #[test]
     fn the_first_line_that_is_not_text_is_named() {
-        for (bytes, line) in [(&b"ada\r\n\r\nzo\xeb\r\n"[..], 3), (b"a\0\n\0", 1), (b"\xff\xfea\0\n\0b", 2)] {
-            assert_eq!(decode(bytes.into()), Err(line));
+        for (bytes, line) in
+            [(&b"ada\r\n\r\nzo\xeb\r\n"[..], 3), (b"a\0\n\0", 1), (b"a\n\x1a", 2), (b"\xff\xfea\0\n\0b", 2)]
+        {
+            assert_eq!(decode(bytes), Err(line));
         }
     }
 }

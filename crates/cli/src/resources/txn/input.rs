@@ -24,7 +24,8 @@ pub(super) fn read(argument: Option<&str>, file: Option<&Path>) -> Result<Any> {
 }
 
 pub(super) fn parse(text: &str) -> Result<Any> {
-    let text = text_file::without_marks(text);
+    // An argument such as `"$(cat file)"` can start with a byte order mark.
+    let text = text.trim_start_matches('\u{feff}');
     if text.len() > JSON_BYTES {
         let size = text.len();
         bail!(
