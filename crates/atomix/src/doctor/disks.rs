@@ -1,9 +1,11 @@
 //! Findings about the disks of servers.
 
+use bytesize::ByteSize;
+
 use std::time::Duration;
 
 use super::evidence::Evidence;
-use super::words::{size, time};
+use super::words::time;
 use super::{Finding, ServerReport, Severity, Subject};
 use crate::Status;
 
@@ -89,7 +91,7 @@ fn space(server: &ServerReport, status: &Status) -> Option<Finding> {
     if status.full {
         let mut problem = format!("the disk of {address} is full");
         if let Some(free) = server.gauge("disk_free_bytes").filter(|free| *free >= 1 << 20) {
-            problem += &format!(": the server reserves the last {} for its next snapshot", size(free));
+            problem += &format!(": the server reserves the last {} for its next snapshot", ByteSize(free));
         }
         return Some(Finding::new(Severity::Critical, Subject::FillingDisk, &problem, remedy));
     }
@@ -101,8 +103,8 @@ fn space(server: &ServerReport, status: &Status) -> Option<Finding> {
     let problem = format!(
         "the disk of {address} is filling up; the server will start rejecting writes after another {} \
          (the disk holds {})",
-        size(headroom),
-        size(total)
+        ByteSize(headroom),
+        ByteSize(total)
     );
     Some(Finding::new(Severity::Warning, Subject::FillingDisk, &problem, remedy))
 }

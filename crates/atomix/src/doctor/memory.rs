@@ -1,10 +1,10 @@
 //! Findings about the servers' memory limits, and the default quota that is derived from them.
 
 use atomix_protocol::limits::MEMORY_PER_STATE;
+use bytesize::ByteSize;
 
 use super::evidence::Evidence;
 use super::resources::add_first;
-use super::words::size;
 use super::{Finding, ServerReport, Severity, Subject};
 
 /// The gauge with a server's default for `max-state-memory`, which is zero if the setting is explicit.
@@ -52,13 +52,13 @@ fn exceeded_default(default: u64, state: u64, is_pending: bool) -> (String, Stri
     };
     let problem = format!(
         "the state uses {} of memory, but this server's default for `max-state-memory` is {}, so {consequence}",
-        size(state),
-        size(default)
+        ByteSize(state),
+        ByteSize(default)
     );
     let remedy = format!(
         "restart the server with more than {} of memory, store less data, or set `max-state-memory` on all \
          servers",
-        size(state.saturating_mul(MEMORY_PER_STATE))
+        ByteSize(state.saturating_mul(MEMORY_PER_STATE))
     );
     (problem, remedy)
 }
@@ -82,12 +82,12 @@ pub fn memory_shortage(
     let (name, bytes) = amounts.find(|(_, bytes)| *bytes > max)?;
     let problem = format!(
         "the memory limit is {}, but {name} is {}, so the server may run out of memory",
-        size(limit),
-        size(bytes)
+        ByteSize(limit),
+        ByteSize(bytes)
     );
     let remedy = format!(
         "raise the limit to {}, or store less data and set `max-state-memory` to {}MiB on all servers",
-        size(bytes.saturating_mul(MEMORY_PER_STATE)),
+        ByteSize(bytes.saturating_mul(MEMORY_PER_STATE)),
         max >> 20
     );
     Some((problem, remedy))

@@ -1,7 +1,9 @@
 //! Findings about quotas, stopped or large resources, and dead tasks.
 
+use bytesize::ByteSize;
+
 use super::evidence::Evidence;
-use super::words::{argument, count, size};
+use super::words::{argument, count};
 use super::{Finding, Severity, Subject, Thresholds};
 
 /// The percentage of a quota at which the doctor starts to report its usage.
@@ -48,7 +50,7 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &m
     add_first(dead, findings);
 
     let large = evidence.sizes.iter().filter(|resource| resource.bytes >= thresholds.resource_bytes).map(|large| {
-        let problem = format!("{} is large: {} (entries: {})", large.path, size(large.bytes), large.entries);
+        let problem = format!("{} is large: {} (entries: {})", large.path, ByteSize(large.bytes), large.entries);
         let remedy =
             "every server keeps this resource in memory and writes it to each snapshot; if you no longer \
              need the old entries, remove them or give them a TTL";
@@ -87,9 +89,9 @@ fn quota(evidence: &Evidence, [setting, max, used, words]: &[&str; 4]) -> Option
         });
     }
     let severity = if state >= quota { Severity::Critical } else { Severity::Warning };
-    let mut problem = format!("{words} {}, which is {percent} % of its quota", size(state));
+    let mut problem = format!("{words} {}, which is {percent} % of its quota", ByteSize(state));
     if let Some(largest) = evidence.sizes.first() {
-        problem += &format!("; the largest resource is {}, with {}", largest.path, size(largest.bytes));
+        problem += &format!("; the largest resource is {}, with {}", largest.path, ByteSize(largest.bytes));
     }
     let remedy = format!(
         "if you need all of the data, raise `{setting}` on all servers; otherwise delete data that you no longer need"
@@ -114,7 +116,7 @@ fn etcd_quota(evidence: &Evidence) -> Option<Finding> {
         if is_full { (Severity::Critical, ", so puts are rejected") } else { (Severity::Warning, "") };
     let problem = format!(
         "etcd's key space has {}, which is {percent} % of the quota at {}{effect}",
-        size(bytes),
+        ByteSize(bytes),
         server.address
     );
     let remedy = "if you need all of the data, raise `etcd-quota` on all servers; otherwise compact the \

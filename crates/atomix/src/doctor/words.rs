@@ -1,17 +1,8 @@
-//! Formatting of sizes, durations, counts and paths for the messages of findings.
+//! Formatting of durations, counts and paths for the messages of findings.
 
 use std::time::Duration;
 
 use atomix_protocol::text::shell_word;
-
-/// Formats a size, such as `1.5 GiB`.
-pub(super) fn size(bytes: u64) -> String {
-    let units = [("GiB", 1_u64 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
-    match units.into_iter().find(|(_, unit)| bytes >= *unit) {
-        Some((name, unit)) => format!("{:.1} {name}", bytes as f64 / unit as f64),
-        None => count(bytes, "byte"),
-    }
-}
 
 /// Formats a duration in the largest unit that fits into it at least twice, rounding down.
 pub(super) fn time(time: Duration) -> String {
@@ -45,7 +36,6 @@ mod tests {
 
     #[test]
     fn amounts_have_their_largest_unit() {
-        assert_eq!([1, 1_023, 1_536, 3 << 30].map(size), ["1 byte", "1023 bytes", "1.5 KiB", "3.0 GiB"]);
         let times = [400, 2_900, 130_000, 9_000_000, 260_000_000].map(Duration::from_millis);
         assert_eq!(times.map(time), ["400 ms", "2 s", "2 min", "2 h", "3 days"]);
     }

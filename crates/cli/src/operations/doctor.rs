@@ -3,12 +3,13 @@
 use atomix::doctor::{BusyClient, BusyResource, Doctor, Finding, Report, ServerReport, Severity};
 use atomix::parse_addresses;
 use atomix_http::json::ClusterClient;
+use bytesize::ByteSize;
 use serde_json::{Value, json};
 
 use crate::args;
 use crate::exit::{Exit, Result, print_report};
 use crate::output::clients::{elapsed, participant_json};
-use crate::output::sizes::{format_bytes, size_json};
+use crate::output::sizes::size_json;
 use crate::output::table::{Table, or_dash};
 
 /// The exit code if the most severe finding is a warning.
@@ -102,7 +103,7 @@ fn overview(report: &Report) -> Vec<String> {
     let mut servers =
         Table::new(["server", "address", "role", "ready", "version", "state", "memory", "disk free"]);
     for server in &report.servers {
-        let bytes = |gauge| or_dash(server.gauges.get(gauge).map(|bytes| format_bytes(*bytes)));
+        let bytes = |gauge| or_dash(server.gauges.get(gauge).map(|bytes| ByteSize(*bytes)));
         let version = server.setup.as_ref().map(|setup| setup.version.as_str());
         servers.mixed_row(&[
             &or_dash(server.member.as_ref().map(|member| member.id)),
@@ -117,12 +118,7 @@ fn overview(report: &Report) -> Vec<String> {
     }
     let mut resources = Table::new(["largest resources", "kind", "entries", "size"]);
     for resource in &report.largest_resources {
-        resources.mixed_row(&[
-            &resource.path,
-            &resource.kind,
-            &resource.entries,
-            &format_bytes(resource.bytes),
-        ]);
+        resources.mixed_row(&[&resource.path, &resource.kind, &resource.entries, &ByteSize(resource.bytes)]);
     }
     let mut sessions = Table::new(["busiest sessions", "requests/s", "client"]);
     for session in &report.busiest_sessions {

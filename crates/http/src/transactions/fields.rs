@@ -8,6 +8,7 @@ use std::time::Duration;
 use atomix::resource::encoding::Any;
 use atomix::resource::text::shortened;
 use atomix::{Index, Version};
+use jiff::{SignedDuration, Span, SpanRelativeTo};
 
 /// The maximum edit distance at which an error message suggests a known name for a misspelled one.
 const MAX_TYPOS: usize = 2;
@@ -23,40 +24,24 @@ pub(super) fn excerpt(text: &str) -> String {
     shortened(text, SHOWN, 0)
 }
 
-/// Parses a duration such as `50ms`, `5s`, `2m`, `1h` or `7d`. Units can be combined in descending order, as
+/// Parses a duration such as `50ms`, `1.5s`, `2m`, `1h` or `7d`. Units can be combined in descending order, as
 /// in `1h30m`.
 ///
 /// # Errors
 /// Returns a message that explains why `text` isn't a valid duration.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    const UNITS: [(&str, u64); 5] =
-        [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
     let text = text.trim();
-    let names = "ms, s, m, h or d";
-    // Each search continues after the previous unit, so `30m1h` and `1s1s` are rejected.
-    let mut units = UNITS.into_iter();
-    let mut milliseconds = 0_u64;
-    let mut rest = text;
-    loop {
-        let (number, later) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len()));
-        let (name, later) = later.split_at(later.find(|c: char| c.is_ascii_digit()).unwrap_or(later.len()));
-        let number: u64 =
-            number.parse().map_err(|_| format!("`{text}` is not a duration such as 50ms or 5s"))?;
-        if name.is_empty() {
-            return Err(format!("`{text}` needs a unit: {names}"));
-        }
-        let (_, unit) = units.find(|(known, _)| *known == name.trim()).ok_or_else(|| {
-            format!(
-                "`{text}` is not a duration: use a whole number followed by a unit ({names}), or a \
-                 combination such as 1h30m"
-            )
-        })?;
-        milliseconds = milliseconds.saturating_add(number.saturating_mul(unit));
-        if later.is_empty() {
-            return Ok(Duration::from_millis(milliseconds));
-        }
-        rest = later;
+    if text.parse::<u64>().is_ok() {
+        return Err(format!("`{text}` needs a unit: ms, s, m, h or d"));
     }
+    // Only a `Span` can have days, and only a `SignedDuration` can be as long as clients make "forever".
+    let with_days = |_| text.parse::<Span>()?.to_duration(SpanRelativeTo::days_are_24_hours());
+    let parsed = text.parse::<SignedDuration>().or_else(with_days).ok();
+    // The library would read the comma in `1,500s` as a decimal point.
+    let exact = parsed.filter(|time| time.subsec_nanos() % 1_000_000 == 0 && !text.contains(','));
+    exact.and_then(|time| time.as_millis().try_into().ok()).map(Duration::from_millis).ok_or_else(|| {
+        format!("`{text}` is not a duration such as 50ms, 1.5s, 1h30m or 7d, in whole milliseconds")
+    })
 }
 
 /// Returns the fields of a JSON object in their original order, including any duplicates.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use atomix::upgrade::Hold;
 use atomix::{Address, MemberKind, parse_addresses};
 pub use atomix_http::transactions::duration;
+use bytesize::ByteSize;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 
 /// Returns the name of a member role as it is written in settings, such as `voter`.
@@ -63,29 +64,13 @@ pub fn range(text: &str) -> Result<(Duration, Duration), String> {
     if shortest < longest { Ok((shortest, longest)) } else { Err(format!("`{text}` is an empty range")) }
 }
 
-/// Parses a size in bytes, such as `4096`, `16MiB`, `512Mi` or `1 GB`.
-///
-/// `512M` is rejected, because Kubernetes and systemd interpret it differently.
+/// Parses a size in bytes, such as `4096`, `16MiB`, `512Mi` or `1.5 GB`.
 pub fn size(text: &str) -> Result<u64, String> {
-    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
-    let units = [
-        ("", 1),
-        ("B", 1),
-        ("KiB", 1 << 10),
-        ("MiB", 1 << 20),
-        ("GiB", 1 << 30),
-        ("Ki", 1 << 10),
-        ("Mi", 1 << 20),
-        ("Gi", 1 << 30),
-        ("kB", 1_000),
-        ("MB", 1_000_000),
-        ("GB", 1_000_000_000),
-    ];
-    let unit = units.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(unit));
-    let bytes = unit.and_then(|(_, bytes)| number.trim().parse::<u64>().ok()?.checked_mul(bytes));
-    bytes.ok_or_else(|| {
-        format!("`{text}` is not a size: use a whole number of bytes, KiB, MiB or GiB, such as 16MiB")
-    })
+    // `ByteSize` would round `1.000` down to one byte, and saturate on overflow.
+    let has_unit = text.contains(char::is_alphabetic);
+    let with_unit = text.parse().ok().filter(|ByteSize(bytes)| has_unit && *bytes < u64::MAX);
+    let bytes = text.trim().parse().ok().or(with_unit.map(|size| size.as_u64()));
+    bytes.ok_or_else(|| format!("`{text}` is not a size such as 4096, 16MiB or 1.5GB"))
 }
 
 /// Parses a nonzero limit, as a size in bytes if `is_size` is set and as a plain number otherwise.
@@ -145,9 +130,12 @@ mod tests {
         assert_eq!([duration("24h"), duration("1d")], [duration("1440m"), duration("86400s")]);
         assert_eq!(range("300 ms .. 1s"), Ok((Duration::from_millis(300), Duration::from_secs(1))));
         assert_eq!(["1h30m", "1h 30m", "0d1h29m59s1000ms"].map(duration), ["90m"; 3].map(duration));
-        for wrong in
-            ["", "5", "ms", "-5s", "0.1s", "1h30", "30m1h", "1s1s", "1 2s", "5y", "99999999999999999999s"]
-        {
+        assert_eq!(["1.5h", "90 min", "1 hour 30 minutes"].map(duration), ["90m"; 3].map(duration));
+        // The Python client sends this for its longest duration.
+        assert_eq!(duration("9007199254740991ms"), Ok(Duration::from_millis((1 << 53) - 1)));
+        let malformed = ["", "5", "ms", "-5s", "5s ago", "1h30", "30m1h", "1s1s", "1 2s", "1,500s"];
+        let unsupported = ["5M", "5y", "500us", "99999999999999999999s", "18446744073709551615s1000ms"];
+        for wrong in malformed.into_iter().chain(unsupported) {
             assert!(duration(wrong).is_err(), "{wrong}");
         }
     }
@@ -159,7 +147,8 @@ mod tests {
             [4096, 16 << 20, 2048, 1_000_000_000].map(Ok)
         );
         assert_eq!(["1Ki", "512Mi", "2Gi"].map(size), [1 << 10, 512 << 20, 2 << 30].map(Ok));
-        for wrong in ["", "MiB", "16M", "1.5GiB", "-1", "99999999999GiB"] {
+        assert_eq!(["16M", "1.5GiB", "1TiB"].map(size), [16_000_000, 3 << 29, 1 << 40].map(Ok));
+        for wrong in ["", "MiB", "1.000", "1,5GiB", "1 5GiB", "-1", "99999999999GiB"] {
             assert!(size(wrong).is_err(), "{wrong}");
         }
     }

@@ -7,13 +7,14 @@ use std::time::SystemTime;
 
 use atomix::backup::{Checked, Header};
 use atomix::resource::Registry;
+use bytesize::ByteSize;
 use jiff::Timestamp;
 use serde_json::json;
 
 use super::{STDIO_NAME, check, name_of, unknown};
 use crate::args::Backup;
 use crate::exit::{Result, print_report};
-use crate::output::sizes::{format_bytes, size_json, size_table};
+use crate::output::sizes::{size_json, size_table};
 
 pub(super) fn run(backup: &Path, args: &Backup, register: impl FnOnce(Registry) -> Registry) -> Result {
     // Only a regular file can be opened a second time. Reopening a pipe would block.
@@ -31,7 +32,7 @@ pub(super) fn run(backup: &Path, args: &Backup, register: impl FnOnce(Registry) 
             let text = format!(
                 "time:    {}\ncluster: {cluster}, through entry {index}\nversion: Atomix {version} or later can restore it\nsize:    {}\n\n{}",
                 describe(&time),
-                format_bytes(summary.state_bytes()),
+                ByteSize(summary.state_bytes()),
                 size_table(summary.resources())
             );
             let json = json!({
