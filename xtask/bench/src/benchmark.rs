@@ -17,8 +17,6 @@ pub(crate) enum Benchmark {
     Failover,
     /// One lock, handed from one client to the next
     Lock,
-    /// Requests over a message bus, beside bare requests
-    Bus,
     /// A map with a million keys
     Keys,
     /// Appends to the log and its recovery, beside raw writes and reads

@@ -1,7 +1,6 @@
 //! Benchmarks that measure Atomix on its own, most of them with real server processes. Each one also checks
 //! its results.
 
-mod bus;
 mod crowd;
 mod expensive;
 mod failover;
@@ -49,7 +48,6 @@ async fn measure_on(cluster: &mut Cluster, benchmark: Benchmark) -> Result<bool>
     match benchmark {
         Benchmark::Failover => failover::run(cluster).await,
         Benchmark::Lock => lock::run(cluster).await,
-        Benchmark::Bus => bus::run(cluster).await,
         Benchmark::Keys => keys::run(cluster).await,
         Benchmark::Memory => memory::run(cluster).await,
         Benchmark::Crowd => crowd::run(cluster).await,
