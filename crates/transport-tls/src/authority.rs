@@ -7,7 +7,7 @@ use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose, SanType};
 use rustls::pki_types::ServerName;
 
-use crate::certificate::{Fields, Holder, SCHEME, check_name, host};
+use crate::certificate::{self, Holder, SCHEME, check_name, host};
 use crate::credentials::Credentials;
 use crate::files::{Pem, Source, TlsError, TlsFiles};
 
@@ -113,7 +113,7 @@ impl Authority {
         let own = own.ok_or_else(|| {
             key_file.error("the key does not match the CA certificate. Use the key that was created with it")
         })?;
-        let uri = Fields::parse(own).ok().and_then(|mut fields| fields.uris.pop()).ok_or_else(foreign)?;
+        let uri = certificate::uris(own).and_then(|mut uris| uris.pop()).ok_or_else(foreign)?;
         let authority = Authority {
             cluster: uri[SCHEME.len()..].into(),
             certificate: certificate.text.clone(),

@@ -3,93 +3,42 @@
 use std::time::SystemTime;
 
 use time::OffsetDateTime;
-use yasna::tags::TAG_UTCTIME;
-use yasna::{ASN1Result, BERReader, Tag};
+use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate, X509Version};
 
 pub(crate) const SCHEME: &str = "atomix://";
 const NAME_RULE: &str = "use 1 to 128 ASCII letters, digits and `-_.@`, starting with a letter or digit";
+/// The tag of a URI among the subject alternative names.
+const URI_TAG: u32 = 6;
 
-/// The fields of an X.509 certificate that rustls does not expose.
-pub(crate) struct Fields {
-    /// The subject alternative names that are URIs starting with [`SCHEME`].
-    pub(crate) uris: Vec<String>,
-    not_after: SystemTime,
+fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
+    X509Certificate::from_der(der).ok().filter(|(rest, _)| rest.is_empty()).map(|(_, parsed)| parsed)
 }
 
-impl Fields {
-    pub(crate) fn parse(der: &[u8]) -> ASN1Result<Self> {
-        let parts = yasna::parse_der(der, |r| r.collect_sequence_of(|r| r.read_der()))?;
-        let signed = parts.first().map_or(&[][..], Vec::as_slice);
-        yasna::parse_der(signed, |r| {
-            r.read_sequence(|r| {
-                // Skip the version, serial number, signature algorithm and issuer.
-                for _ in 0..4 {
-                    r.next().read_der()?;
-                }
-                let not_after = r.next().read_sequence(|r| read_time(r.next()).and(read_time(r.next())))?;
-                let mut uris = Vec::new();
-                while let Some(field) = r.read_optional(|r| r.read_tagged_der())? {
-                    if field.tag() == Tag::context(3) {
-                        uris =
-                            yasna::parse_der(field.value(), |r| r.collect_sequence_of(read_uris))?.concat();
-                    }
-                }
-                Ok(Fields { uris, not_after })
-            })
-        })
-    }
-}
-
-/// Returns a certificate's expiration time.
-///
-/// Unlike `Fields::parse`, this function also accepts X.509 version 1 certificates, which have no version
-/// field. Some old CAs use them.
-pub(crate) fn not_after(der: &[u8]) -> Option<SystemTime> {
-    let parts = |der: &[u8]| yasna::parse_der(der, |r| r.collect_sequence_of(|r| r.read_der())).ok();
-    let fields = parts(parts(der)?.first()?)?;
-    const VERSION_TAG: u8 = 0xa0;
-    let has_version = fields.first()?.first() == Some(&VERSION_TAG);
-    // The validity period follows the serial number, signature algorithm and issuer.
-    let validity = parts(fields.get(3 + usize::from(has_version))?)?;
-    yasna::parse_der(validity.get(1)?, read_time).ok()
-}
-
-/// Returns the last common name in the subject of an X.509 version 3 certificate.
-pub(crate) fn common_name(der: &[u8]) -> Option<String> {
-    const COMMON_NAME: [u8; 3] = [0x55, 4, 3];
-    let parts = |der: &[u8]| yasna::parse_der(der, |r| r.collect_sequence_of(|r| r.read_der())).ok();
-    // The subject follows the version, serial number, signature algorithm, issuer and validity period.
-    let subject = parts(parts(der)?.first()?)?.into_iter().nth(5)?;
-    let attribute = |r: BERReader<'_, '_>| r.collect_sequence_of(|r| r.read_tagged_der());
-    let sets = yasna::parse_ber(&subject, |r| r.collect_sequence_of(|r| r.collect_set_of(attribute))).ok()?;
-    sets.iter().flatten().rev().find_map(|attribute| match &attribute[..] {
-        [id, name] if id.value() == COMMON_NAME => String::from_utf8(name.value().into()).ok(),
+/// Returns the subject alternative names that are URIs starting with [`SCHEME`], or `None` if `der` isn't an
+/// X.509 version 3 certificate.
+pub(crate) fn uris(der: &[u8]) -> Option<Vec<String>> {
+    let certificate = parse(der).filter(|certificate| certificate.version() == X509Version::V3)?;
+    let names = certificate.subject_alternative_name().ok()?;
+    let uris = names.iter().flat_map(|names| &names.value.general_names).filter_map(|name| match name {
+        GeneralName::URI(uri) => Some((*uri).to_owned()),
+        // Keep a malformed URI, so that the certificate is rejected instead of identified by another name.
+        GeneralName::Invalid(tag, uri) if tag.0 == URI_TAG => Some(String::from_utf8_lossy(uri).into()),
         _ => None,
-    })
+    });
+    Some(uris.filter(|uri| uri.starts_with(SCHEME)).collect())
 }
 
-fn read_time(reader: BERReader<'_, '_>) -> ASN1Result<SystemTime> {
-    let time = match reader.lookahead_tag()? {
-        TAG_UTCTIME => *reader.read_utctime()?.datetime(),
-        _ => *reader.read_generalized_time()?.datetime(),
-    };
-    Ok(time.max(OffsetDateTime::UNIX_EPOCH).into())
+/// Returns a certificate's expiration time. This also works for version 1, which some old CAs use.
+pub(crate) fn not_after(der: &[u8]) -> Option<SystemTime> {
+    Some(parse(der)?.validity().not_after.to_datetime().max(OffsetDateTime::UNIX_EPOCH).into())
 }
 
-/// Reads one certificate extension. If it holds the subject alternative names, returns the Atomix URIs among
-/// them.
-fn read_uris(reader: BERReader<'_, '_>) -> ASN1Result<Vec<String>> {
-    const SUBJECT_ALT_NAME: [u8; 3] = [0x55, 29, 17];
-    let parts = reader.collect_sequence_of(|r| r.read_tagged_der())?;
-    let names = match &parts[..] {
-        [id, .., names] if id.value() == SUBJECT_ALT_NAME => names.value(),
-        _ => return Ok(Vec::new()),
-    };
-    let names = yasna::parse_der(names, |r| r.collect_sequence_of(|r| r.read_tagged_der()))?;
-    let uris = names
-        .iter()
-        .filter(|name| name.tag() == Tag::context(6) && name.value().starts_with(SCHEME.as_bytes()));
-    Ok(uris.map(|uri| String::from_utf8_lossy(uri.value()).into_owned()).collect())
+/// Returns the last common name in a certificate's subject.
+pub(crate) fn common_name(der: &[u8]) -> Option<String> {
+    let certificate = parse(der)?;
+    // `as_str` would reject the T61 strings that older tools write.
+    let names = certificate.subject().iter_common_name();
+    names.filter_map(|name| str::from_utf8(name.as_slice()).ok()).last().map(Into::into)
 }
 
 /// The identity of a certificate's holder, according to the certificate's Atomix URIs.
@@ -105,8 +54,8 @@ pub(crate) struct Holder {
 
 impl Holder {
     pub(crate) fn of(der: &[u8]) -> Result<Self, String> {
-        let fields = Fields::parse(der).map_err(|_| "it is not an X.509 version 3 certificate")?;
-        Self::named(&fields.uris, fields.not_after)
+        let (uris, end) = uris(der).zip(not_after(der)).ok_or("it is not an X.509 version 3 certificate")?;
+        Self::named(&uris, end)
     }
 
     pub(crate) fn named(uris: &[String], expires_at: SystemTime) -> Result<Self, String> {

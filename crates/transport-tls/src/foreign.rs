@@ -15,7 +15,7 @@ use rustls::{
 };
 use tracing::warn;
 
-use crate::certificate::{Fields, check_name, common_name};
+use crate::certificate::{check_name, common_name, uris};
 use crate::failure::Cause;
 use crate::files::{Pem, Source, TlsError};
 use crate::verifier::{Verifier, forward_signatures};
@@ -93,7 +93,7 @@ fn verifier_of(pem: &Pem, provider: &Arc<CryptoProvider>) -> Result<Arc<dyn Clie
 pub(crate) fn client_name(leaf: &[u8]) -> Result<String, String> {
     // A certificate with an Atomix URI must pass the cluster's own checks. Never identify its holder by the
     // common name instead, because the certificate could belong to another cluster.
-    if !Fields::parse(leaf).is_ok_and(|fields| fields.uris.is_empty()) {
+    if uris(leaf).is_none_or(|uris| !uris.is_empty()) {
         return Err("the certificate has an atomix URI, but doesn't belong to this cluster".into());
     }
     let name = common_name(leaf).ok_or("the certificate has neither an atomix URI nor a common name")?;

@@ -128,6 +128,16 @@ fn unclear_identities_are_refused() {
 }
 
 #[test]
+fn a_malformed_uri_is_not_overlooked() {
+    let issued = World::new().ca.client("xyz", valid()).unwrap();
+    let mut der = issued.files().read().unwrap().identity.unwrap().0.certificates().unwrap()[0].to_vec();
+    let uri = der.windows(10).position(|bytes| bytes == b"client/xyz").unwrap();
+    der[uri + 8] = 0xff;
+    says(Holder::of(&der).unwrap_err(), "not printable ASCII");
+    says(crate::foreign::client_name(&der).unwrap_err(), "has an atomix URI");
+}
+
+#[test]
 fn unusable_files_are_named_at_the_start() {
     let world = World::new();
     let directory = tempfile::tempdir().unwrap();
