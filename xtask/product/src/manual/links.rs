@@ -9,32 +9,13 @@ use crate::task::Result;
 /// Returns the broken links of a page.
 pub(super) fn check(root: &Path, page: &Page) -> Vec<String> {
     let mut problems = Vec::new();
-    for (number, line) in &page.prose {
-        for target in targets(line) {
-            let is_absolute = target.contains("://") || target.starts_with("mailto:");
-            if !is_absolute && let Err(problem) = follow(root, page, &target) {
-                problems.push(format!("{}:{number}: the link to {target} is broken: {problem}", page.path));
-            }
+    for (line, target) in &page.links {
+        let is_absolute = target.contains("://") || target.starts_with("mailto:");
+        if !is_absolute && let Err(problem) = follow(root, page, target) {
+            problems.push(format!("{}:{line}: the link to {target} is broken: {problem}", page.path));
         }
     }
     problems
-}
-
-/// Returns the targets of the links in a line: `[text](target)` and `[name]: target`.
-fn targets(line: &str) -> Vec<String> {
-    if let Some((_, target)) = line.strip_prefix('[').and_then(|rest| rest.split_once("]: ")) {
-        return vec![target.trim().into()];
-    }
-    // Code may look like a link. Code that spans two lines leaves an odd number of backticks, and stays.
-    let backticks = line.matches('`').count();
-    let outside_code: String =
-        if backticks.is_multiple_of(2) { line.split('`').step_by(2).collect() } else { line.into() };
-    outside_code
-        .split("](")
-        .skip(1)
-        .filter_map(|rest| rest.split([')', ' ']).next())
-        .map(Into::into)
-        .collect()
 }
 
 fn follow(root: &Path, page: &Page, target: &str) -> Result<()> {
@@ -46,21 +27,17 @@ fn follow(root: &Path, page: &Page, target: &str) -> Result<()> {
     }
     ensure!(file.exists(), "there is no such file");
     if !anchor.is_empty() {
-        ensure!(anchors(&std::fs::read_to_string(file)?).contains(anchor), "there is no such heading");
+        let linked = Page::parse(path, &std::fs::read_to_string(file)?)?;
+        ensure!(anchors(&linked).contains(anchor), "there is no such heading");
     }
     Ok(())
 }
 
 /// Returns the anchors that GitHub gives to the headings of a page.
-fn anchors(text: &str) -> BTreeSet<String> {
+fn anchors(page: &Page) -> BTreeSet<String> {
     let mut anchors = BTreeSet::new();
-    let mut in_block = false;
-    for line in text.lines() {
-        in_block ^= line.trim_start().starts_with("```");
-        if in_block || !line.starts_with('#') {
-            continue;
-        }
-        let title = line.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+    for heading in &page.headings {
+        let title = heading.to_lowercase().replace(' ', "-");
         let plain: String = title.chars().filter(|c| c.is_alphanumeric() || matches!(c, '-' | '_')).collect();
         // Later headings with the same title get numbers.
         let mut anchor = plain.clone();
@@ -82,7 +59,7 @@ mod tests {
         let root = tempfile::tempdir().expect("a folder");
         let text = "# R — `Can't` vote\n## Limits\n## Limits\n```sh\n# comment\n```\n\
                     [a](#r--cant-vote) [b](a.md#limits-1) [c](https://example.org) `[d](code)`\n\
-                    [`e`](b.md) [f](#comment)\n[g]: a.md#limits-2\n";
+                    [`e`](b.md) [f](#comment)\n[g]\n\n[g]: a.md#limits-2\n";
         std::fs::write(root.path().join("a.md"), text).expect("writable");
         assert_eq!(
             check(root.path(), &Page::parse("a.md", text).expect("a page")),

@@ -1,16 +1,20 @@
-//! Parses a Markdown page into code blocks, prose, and the `manual:` comments that control this task.
+//! Parses a Markdown page into code blocks, links, headings, and the `manual:` comments that control this task.
+
+use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag, TagEnd};
 
 use crate::task::{Context as _, Result};
 
 /// One page. Lines count from 1.
+#[derive(Default)]
 pub(super) struct Page {
     /// Path below the root of the workspace.
     pub(super) path: String,
     pub(super) blocks: Vec<Block>,
     /// Commands in comments, with their lines.
     pub(super) hidden_commands: Vec<(usize, String)>,
-    /// All other lines, with their numbers.
-    pub(super) prose: Vec<(usize, String)>,
+    /// Targets of links and images, with their lines.
+    pub(super) links: Vec<(usize, String)>,
+    pub(super) headings: Vec<String>,
 }
 
 /// A fenced block.
@@ -45,61 +49,83 @@ pub(super) enum Treatment {
 
 impl Page {
     pub(super) fn parse(path: &str, text: &str) -> Result<Page> {
-        let mut page =
-            Page { path: path.into(), blocks: Vec::new(), hidden_commands: Vec::new(), prose: Vec::new() };
-        let mut lines = (1..).zip(text.lines());
-        while let Some((number, line)) = lines.next() {
-            page.add(number, line, &mut lines).context(format_args!("{path}:{number}"))?;
+        let mut page = Page { path: path.into(), ..Page::default() };
+        let line_ends = Vec::from_iter(text.match_indices('\n').map(|(offset, _)| offset));
+        let events = Parser::new_ext(text, Options::ENABLE_TABLES).into_offset_iter();
+        let mut events = events.map(|(event, range)| {
+            (1 + line_ends.partition_point(|end| *end < range.start), event, &text[range])
+        });
+        while let Some(event) = events.next() {
+            let line = event.0;
+            page.add(event, &mut events).context(format_args!("{path}:{line}"))?;
         }
         Ok(page)
     }
 
-    /// Adds a line. If it begins a block, takes the block from `rest`.
-    fn add<'a>(
-        &mut self,
-        number: usize,
-        line: &str,
-        rest: &mut impl Iterator<Item = (usize, &'a str)>,
-    ) -> Result<()> {
-        let Some(comment) = line.trim().strip_prefix("<!-- manual:") else {
-            if is_fence(line) {
-                self.blocks.push(Block::parse(number, line, Treatment::Default, rest)?);
-            } else {
-                self.prose.push((number, line.into()));
+    /// Adds an event. If it begins a block or a heading, takes the contents from `rest`.
+    fn add<'a>(&mut self, event: Located<'a>, rest: &mut impl Iterator<Item = Located<'a>>) -> Result<()> {
+        match &event {
+            (_, Event::Start(Tag::CodeBlock(_)), _) => {
+                self.blocks.push(Block::parse(event, Treatment::Default, rest)?);
             }
-            return Ok(());
-        };
-        let comment = comment.strip_suffix("-->").ok_or("a comment for this task must be one line")?;
-        let treatment = match comment.trim().split_once(": ") {
-            Some(("run", command)) => {
-                self.hidden_commands.push((number, command.into()));
-                return Ok(());
+            (_, Event::Start(Tag::Heading { .. }), _) => self.headings.push(contents(rest)),
+            (line, Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }), _) => {
+                self.links.push((*line, dest_url.to_string()));
             }
-            Some(("write", path)) => Treatment::Write(path.into()),
-            Some(("append", path)) => Treatment::Append(path.into()),
-            Some(("not run", reason)) => Treatment::Skip(reason.into()),
-            _ => bail!("expected `run: COMMAND`, `write: PATH`, `append: PATH` or `not run: REASON`"),
-        };
-        let fence = rest.find(|(_, line)| !line.trim().is_empty()).filter(|(_, line)| is_fence(line));
-        let (number, fence) = fence.ok_or("no block follows this comment")?;
-        self.blocks.push(Block::parse(number, fence, treatment, rest)?);
+            (line, Event::Html(html) | Event::InlineHtml(html), _) => {
+                let Some(comment) = html.trim().strip_prefix("<!-- manual:") else { return Ok(()) };
+                let comment =
+                    comment.strip_suffix("-->").ok_or("a comment for this task must be one line")?;
+                let treatment = match comment.trim().split_once(": ") {
+                    Some(("run", command)) => {
+                        self.hidden_commands.push((*line, command.into()));
+                        return Ok(());
+                    }
+                    Some(("write", path)) => Treatment::Write(path.into()),
+                    Some(("append", path)) => Treatment::Append(path.into()),
+                    Some(("not run", reason)) => Treatment::Skip(reason.into()),
+                    _ => bail!("expected `run: COMMAND`, `write: PATH`, `append: PATH` or `not run: REASON`"),
+                };
+                let next = rest.find(|(_, event, _)| !matches!(event, Event::End(_)));
+                let start = next.filter(|(_, event, _)| matches!(event, Event::Start(Tag::CodeBlock(_))));
+                self.blocks.push(Block::parse(
+                    start.ok_or("no block follows this comment")?,
+                    treatment,
+                    rest,
+                )?);
+            }
+            _ => {}
+        }
         Ok(())
     }
 }
 
-fn is_fence(line: &str) -> bool {
-    ["```", "~~~"].iter().any(|fence| line.trim_start().starts_with(fence))
+/// An event of the parser, with its line and its source text.
+type Located<'a> = (usize, Event<'a>, &'a str);
+
+/// Returns the text up to the end of the current block or heading.
+fn contents<'a>(rest: &mut impl Iterator<Item = Located<'a>>) -> String {
+    let mut contents = String::new();
+    for (_, event, _) in rest {
+        match event {
+            Event::Text(text) | Event::Code(text) => contents += &text,
+            Event::End(TagEnd::CodeBlock | TagEnd::Heading(_)) => break,
+            _ => {}
+        }
+    }
+    contents
 }
 
 impl Block {
     fn parse<'a>(
-        line: usize,
-        fence: &str,
+        (line, start, source): Located<'a>,
         treatment: Treatment,
-        rest: &mut impl Iterator<Item = (usize, &'a str)>,
+        rest: &mut impl Iterator<Item = Located<'a>>,
     ) -> Result<Block> {
-        let (indent, tags) = fence.split_once("```").ok_or("begin a block with ```")?;
-        let tags: Vec<&str> = tags.trim().split(',').collect();
+        let Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(tags))) = start else {
+            bail!("begin a block with ``` instead of indenting it")
+        };
+        let tags: Vec<&str> = tags.split(',').collect();
         let language = match tags[0] {
             "sh" => Language::Shell,
             "rust" if tags.contains(&"ignore") => Language::IgnoredRust,
@@ -119,14 +145,8 @@ impl Block {
             }
             _ => {}
         }
-        let mut lines = Vec::new();
-        for (_, text) in rest {
-            if text.trim() == "```" {
-                return Ok(Block { line, language, treatment, lines });
-            }
-            lines.push(text.strip_prefix(indent).unwrap_or(text).into());
-        }
-        bail!("the block has no end")
+        ensure!(source.trim_end().ends_with("```"), "the block has no end; close it with ```");
+        Ok(Block { line, language, treatment, lines: contents(rest).lines().map(Into::into).collect() })
     }
 }
 
@@ -149,7 +169,7 @@ mod tests {
         for (text, problem) in [
             ("```\nls\n```", "the language of a block"),
             ("```bash\nls\n```", "the language of a block"),
-            ("~~~sh\nls\n~~~", "begin a block with"),
+            ("    ls", "begin a block with"),
             ("```sh\nls", "the block has no end"),
             ("```rust,ignore\n```", "nothing compiles this block"),
             ("<!-- manual: not run: -->\n```sh\n```", "expected `run: COMMAND`"),
