@@ -12,7 +12,7 @@ use clap::ValueEnum as _;
 use harness::history::{check_out, copy_profiles, git};
 
 use crate::command::{cargo, pass, words};
-use crate::metadata::Metadata;
+use crate::metadata::target_directory;
 use crate::task::{Context as _, End, Result, root, usage};
 pub(crate) use benchmark::Benchmark;
 
@@ -37,7 +37,7 @@ pub(crate) fn run(
     if baseline.is_some() && benchmark != Benchmark::Peers {
         return Err(usage("only peers can be compared with a baseline"));
     }
-    let target = Metadata::load()?.target_directory;
+    let target = target_directory()?;
     let name = benchmark.to_possible_value().ok_or("the benchmark has no name")?;
     let mut program = Command::new(target.join(profile).join("bench"));
     program.arg(name.get_name());

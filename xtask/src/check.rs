@@ -7,8 +7,10 @@ use std::process::Command;
 use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
+use cargo_metadata::{Metadata, Package, TargetKind};
+
 use crate::command::output;
-use crate::metadata::{Metadata, Package};
+use crate::metadata::{folder, workspace};
 use crate::steps::{Lane, Step, report, run_lane};
 use crate::task::{End, Result, root, usage};
 use crate::{copy, product};
@@ -27,13 +29,13 @@ pub(crate) struct Arguments {
 
 pub(crate) fn run(arguments: &Arguments) -> Result<End> {
     let begin = Instant::now();
-    let metadata = Metadata::load()?;
+    let metadata = workspace()?;
     let packages = if arguments.crates.is_empty() {
         concerned(&metadata, &changed_files(arguments.since.as_deref())?)?
     } else {
         named(&metadata, &arguments.crates)?
     };
-    let names = Vec::from_iter(packages.iter().map(|package| package.name.clone()));
+    let names = Vec::from_iter(packages.iter().map(|package| package.name.to_string()));
     println!("check: tests of {}", if names.is_empty() { "no crate".into() } else { names.join(", ") });
 
     let mut steps = vec![Step::new("format", "fmt --all --check"), Step::new("layers", "xtask layers")];
@@ -41,8 +43,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<End> {
         steps.push(Step::new("tests", "test --quiet").with(test_targets(&packages)));
         steps.push(Step::new("ignored", "xtask ignored").with(names));
     }
-    if packages.iter().any(|package| package.has_doctests()) {
-        let documented = packages.iter().copied().filter(|package| package.has_doctests());
+    let has_doctests = |package: &&Package| package.targets.iter().any(|target| target.doctest);
+    if packages.iter().any(has_doctests) {
+        let documented = packages.iter().copied().filter(has_doctests);
         steps.push(Step::new("doctests", "test --quiet --doc").with(selection(documented)));
     }
     // All crates, because a change can break the users of its crate.
@@ -60,8 +63,10 @@ fn selection<'a>(packages: impl Iterator<Item = &'a Package>) -> Vec<String> {
 /// Returns the arguments that select the unit and integration tests of these packages, and of no other.
 pub(crate) fn test_targets(packages: &[&Package]) -> Vec<String> {
     let targets = packages.iter().flat_map(|package| &package.targets).filter(|target| target.test);
-    let flags = BTreeSet::from_iter(targets.map(|target| match target.kind[0].as_str() {
-        kind @ ("bin" | "example" | "test") => format!("--{kind}={}", target.name),
+    let flags = BTreeSet::from_iter(targets.map(|target| match &target.kind[0] {
+        kind @ (TargetKind::Bin | TargetKind::Example | TargetKind::Test) => {
+            format!("--{kind}={}", target.name)
+        }
         _ => "--lib".into(),
     }));
     // A package without tests is built. With no flag at all, cargo would test each selected package.
@@ -73,12 +78,12 @@ pub(crate) fn test_targets(packages: &[&Package]) -> Vec<String> {
 pub(crate) fn named<'a>(metadata: &'a Metadata, names: &[String]) -> Result<Vec<&'a Package>> {
     let find = |written: &String| {
         let name = written.replace('_', "-");
-        let folder = metadata.workspace_root.join(written);
+        let path = metadata.workspace_root.join(written);
         let is_meant = |package: &&Package| {
-            package.name == name || package.name == format!("atomix-{name}") || package.folder() == folder
+            package.name == name || package.name == format!("atomix-{name}") || folder(package) == path
         };
-        metadata.ours().find(is_meant).ok_or_else(|| {
-            let all = Vec::from_iter(metadata.ours().map(|package| package.name.as_str()));
+        metadata.packages.iter().find(is_meant).ok_or_else(|| {
+            let all = Vec::from_iter(metadata.packages.iter().map(|package| package.name.as_str()));
             usage(format!("there is no crate `{written}`; choose from {}", all.join(", ")))
         })
     };
@@ -102,22 +107,22 @@ fn changed_files(since: Option<&str>) -> Result<Vec<String>> {
 /// Returns the packages that contain one of the files, or include it in their code.
 fn concerned<'a>(metadata: &'a Metadata, files: &[String]) -> Result<Vec<&'a Package>> {
     if files.iter().any(|file| SHARED.contains(&file.as_str())) {
-        return Ok(metadata.ours().collect());
+        return Ok(metadata.packages.iter().collect());
     }
     let owner = |file: &str| {
         let file = metadata.workspace_root.join(file);
-        let owners = metadata.ours().filter(|package| file.starts_with(package.folder()));
-        owners.max_by_key(|package| package.folder().as_os_str().len())
+        let owners = metadata.packages.iter().filter(|package| file.starts_with(folder(package)));
+        owners.max_by_key(|package| folder(package).as_os_str().len())
     };
     let mut concerned = Vec::from_iter(files.iter().filter_map(|file| owner(file)));
     // The tests of the tasks check that each planted bug applies.
     if files.iter().any(|file| Path::new(file).starts_with("xtask/mutants")) {
-        concerned.extend(metadata.ours().filter(|package| package.name == product::PACKAGE));
+        concerned.extend(metadata.packages.iter().filter(|package| package.name == product::PACKAGE));
     }
     let pages =
         Vec::from_iter(files.iter().filter(|file| owner(file).is_none()).map(|file| format!("../{file}\")")));
     if !pages.is_empty() {
-        for (path, bytes) in copy::read_some(&metadata.workspace_root, &["crates", "tests"])? {
+        for (path, bytes) in copy::read_some(metadata.workspace_root.as_std_path(), &["crates", "tests"])? {
             let text = String::from_utf8_lossy(&bytes);
             if pages.iter().any(|page| text.contains(page)) {
                 concerned.extend(owner(&path));
@@ -139,19 +144,19 @@ mod tests {
 
     #[test]
     fn a_file_concerns_its_innermost_crate_and_those_that_include_it() {
-        let metadata = Metadata::load().expect("cargo runs");
+        let metadata = workspace().expect("cargo runs");
         let of = |file: &str| names(concerned(&metadata, &[file.into()]));
         assert_eq!(of("crates/storage-file/src/removed.rs"), ["atomix-storage-file"]);
         assert_eq!(of("tests/programs/tests/main.rs"), ["atomix-programs"]);
         assert_eq!(of("xtask/mutants/new.patch"), ["product-tasks", "xtask"]);
         assert!(of("docs/guide/task-queues.md").contains(&"atomix-programs"));
         assert_eq!(of("LICENSE"), [""; 0]);
-        assert_eq!(of("Cargo.lock").len(), metadata.ours().count());
+        assert_eq!(of("Cargo.lock").len(), metadata.packages.len());
     }
 
     #[test]
     fn a_crate_is_named_as_people_write_it() {
-        let metadata = Metadata::load().expect("cargo runs");
+        let metadata = workspace().expect("cargo runs");
         for name in ["storage-file", "atomix-storage-file", "atomix_storage_file", "crates/storage-file/"] {
             assert_eq!(names(named(&metadata, &[name.into()])), ["atomix-storage-file"]);
         }
@@ -161,7 +166,7 @@ mod tests {
 
     #[test]
     fn only_the_tests_of_the_named_crates_are_selected() {
-        let metadata = Metadata::load().expect("cargo runs");
+        let metadata = workspace().expect("cargo runs");
         let packages = named(&metadata, &["raft".into()]).expect("found");
         assert_eq!(
             test_targets(&packages),

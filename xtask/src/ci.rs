@@ -12,7 +12,9 @@ use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 use std::{fs, thread};
 
-use crate::metadata::Metadata;
+use cargo_metadata::Metadata;
+
+use crate::metadata::workspace;
 use crate::steps::{Lane, Step, report, run_lane};
 use crate::task::{Context as _, End, Result};
 
@@ -84,7 +86,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<End> {
     };
     let tests: &[_] = if arguments.after_tests { &[] } else { &[TESTS] };
     let mut first = steps(&[FIRST, tests].concat());
-    first.push(Step::new("other tests", TESTS.1).with(other_packages(&Metadata::load()?)));
+    first.push(Step::new("other tests", TESTS.1).with(other_packages(&workspace()?)));
 
     let begin = Instant::now();
     let has_failed = AtomicBool::new(false);
@@ -101,7 +103,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<End> {
 /// Returns the arguments that select the packages that plain `cargo test` leaves out. The package of the shared
 /// features has no test, and lets the others reuse the build.
 pub(crate) fn other_packages(metadata: &Metadata) -> Vec<String> {
-    let others = metadata.ours().filter(|package| !metadata.workspace_default_members.contains(&package.id));
+    let others =
+        metadata.packages.iter().filter(|package| !metadata.workspace_default_members.contains(&package.id));
     let names = others.map(|package| package.name.as_str()).chain(["shared-features"]);
     names.map(|name| format!("--package={name}")).collect()
 }
@@ -127,17 +130,13 @@ mod tests {
     /// `test = false` saves building an empty executable, but cargo would also leave out a later test silently.
     #[test]
     fn a_package_builds_unit_tests_exactly_if_it_has_some() {
-        for package in Metadata::load().expect("cargo runs").ours() {
-            let sources = crate::copy::read(&package.folder().join("src")).expect("readable");
+        for package in &workspace().expect("cargo runs").packages {
+            let sources = crate::copy::read(package.manifest_path.with_file_name("src").as_std_path())
+                .expect("readable");
             let is_test = |line: &str| line.trim() == "#[test]" || line.trim().starts_with("#[tokio::test");
             let has_tests = sources.values().any(|bytes| String::from_utf8_lossy(bytes).lines().any(is_test));
-            let builds_tests = package.targets.iter().any(|target| target.test && target.kind != ["test"]);
-            assert_eq!(
-                builds_tests,
-                has_tests,
-                "correct `test = false` in {}",
-                package.manifest_path.display()
-            );
+            let builds_tests = package.targets.iter().any(|target| target.test && !target.is_test());
+            assert_eq!(builds_tests, has_tests, "correct `test = false` in {}", package.manifest_path);
         }
     }
 

@@ -11,8 +11,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use cargo_metadata::{Metadata, MetadataCommand};
+
 use crate::command::{cargo, output, pass, words};
-use crate::metadata::Metadata;
 use crate::python;
 use crate::task::{Context as _, End, Result, root};
 
@@ -50,15 +51,17 @@ pub(crate) struct Arguments {
 pub(crate) fn run(Arguments { profile, maintainer }: &Arguments) -> Result<End> {
     let has_cargo_deb = output(&mut cargo(&["deb", "--version"])).is_ok();
     ensure!(has_cargo_deb, "needs cargo-deb 3.8 or later: `cargo install --locked cargo-deb`");
-    let metadata = Metadata::with_all_features()?;
+    let metadata =
+        MetadataCommand::new().other_options(["--all-features".into(), "--locked".into()]).exec()?;
+    let target = metadata.target_directory.as_std_path();
     pass(cargo(&["build", "--profile", profile]).args(words(BINARY)))?;
-    let built = metadata.target_directory.join(if profile == "dev" { "debug" } else { profile });
+    let built = target.join(if profile == "dev" { "debug" } else { profile });
     // `cargo deb` looks here, whichever profile has built the binary.
-    let release = metadata.target_directory.join("release");
+    let release = target.join("release");
     let prefix = release.join("prefix");
     lay_out(&prefix, &built.join("atomix"), &metadata)?;
 
-    let packages = metadata.target_directory.join("packages");
+    let packages = target.join("packages");
     fs::create_dir_all(&packages)?;
     let name = format!("atomix-{}-{ARCH}-{OS}", env!("CARGO_PKG_VERSION"));
     let tarball = packages.join(format!("{name}.tar.gz"));

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::command::{cargo, output, words};
-use crate::metadata::Metadata;
+use crate::metadata::workspace;
 use crate::task::root;
 
 /// Leaves out the dependencies of tests, as `cargo build` and `cargo run` do.
@@ -32,7 +32,7 @@ fn the_tests_compile_only_the_command_line_again_after_the_demo() {
 #[test]
 fn both_test_commands_of_ci_share_the_build_of_the_workspace() {
     assert_shared("", &[]);
-    let metadata = Metadata::load().expect("cargo runs");
+    let metadata = workspace().expect("cargo runs");
     assert_shared(&crate::ci::other_packages(&metadata).join(" "), &[]);
 }
 

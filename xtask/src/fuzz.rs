@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::command::{cargo, output, pass, words};
-use crate::metadata::Metadata;
+use crate::metadata::target_directory;
 use crate::task::{End, Result};
 
 /// Coverage counters and traces of comparisons. An overflow is a finding too.
@@ -38,7 +38,7 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<End> {
-    let folder = Metadata::load()?.target_directory.join("fuzz");
+    let folder = target_directory()?.join("fuzz");
     let fuzzer = build(&folder)?;
     let all = <Target as clap::ValueEnum>::value_variants();
     for target in if arguments.targets.is_empty() { all } else { &arguments.targets } {

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
 use crate::command::{cargo, output, pass, words};
-use crate::metadata::Metadata;
+use crate::metadata::workspace;
 use crate::task::{End, Result};
 
 #[derive(clap::Args)]
@@ -37,7 +37,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<End> {
     let mut selection: Vec<String> = if arguments.crates.is_empty() {
         words("--workspace --tests").into_iter().map(Into::into).collect()
     } else {
-        crate::check::test_targets(&crate::check::named(&Metadata::load()?, &arguments.crates)?)
+        crate::check::test_targets(&crate::check::named(&workspace()?, &arguments.crates)?)
     };
     if arguments.long {
         selection.push("--profile=campaign".into());

@@ -12,7 +12,7 @@ use std::process::Command;
 use harness::history::{check_out, copy_profiles};
 
 use crate::command::{cargo, pass};
-use crate::metadata::Metadata;
+use crate::metadata::target_directory;
 use crate::task::{Context as _, End, Result, root};
 
 pub(crate) fn run(arguments: &[OsString]) -> Result<End> {
@@ -24,7 +24,7 @@ pub(crate) fn run(arguments: &[OsString]) -> Result<End> {
     if arguments.iter().any(|argument| argument == "--check") {
         let commit = last_release()?;
         // In a shared folder, cargo would confuse the crates of both trees while they have the same version.
-        let target = Metadata::load()?.target_directory.join("instructions");
+        let target = target_directory()?.join("instructions");
         let source = target.join("source");
         if let Err(problem) = check_out(root(), &commit, &source) {
             return Ok(End::Skipped(problem.to_string()));

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use crate::command::{output, pass};
 use crate::copy;
-use crate::metadata::Metadata;
+use crate::metadata::target_directory;
 use crate::task::{End, Result, root};
 
 /// The package that has the types of Node.js. The guide's example is checked as one of its sources.
@@ -22,7 +22,7 @@ pub(crate) fn run() -> Result<End> {
     if output(Command::new("npm").arg("--version")).is_err() {
         return Ok(End::Skipped("needs Node.js and npm".into()));
     }
-    let copies = Metadata::load()?.target_directory.join("javascript");
+    let copies = target_directory()?.join("javascript");
     let mut has_passed = true;
     for package in PACKAGES {
         has_passed &= check(&root().join(package), &copies.join(package))?;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::command::{cargo, output, pass};
-use crate::metadata::Metadata;
+use crate::metadata::workspace;
 use crate::task::{End, Result};
 
 /// Platforms on which programs can use the crate `atomix`: on Windows as clients only. The command line needs
@@ -14,16 +14,12 @@ const PLATFORMS: [&str; 2] = ["x86_64-pc-windows-gnu", "x86_64-apple-darwin"];
 
 pub(crate) fn run(verify: bool) -> Result<End> {
     // Cargo refuses a dependency without a version, and a missing file.
-    let metadata = Metadata::load()?;
+    let metadata = workspace()?;
     let published = metadata.workspace_root.join("crates");
     let packages = metadata.packages.iter().filter(|package| package.manifest_path.starts_with(&published));
     for package in packages.clone() {
         let licence = package.manifest_path.with_file_name("LICENSE");
-        ensure!(
-            licence.is_file(),
-            "a package needs its licence: `ln -s ../../LICENSE {}`",
-            licence.display()
-        );
+        ensure!(licence.is_file(), "a package needs its licence: `ln -s ../../LICENSE {}`", licence);
     }
     let mut package = cargo(&["package", "--locked", "--allow-dirty", "--quiet"]);
     package.args((!verify).then_some("--no-verify"));

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::command::{cargo, pass};
-use crate::metadata::Metadata;
+use crate::metadata::target_directory;
 use crate::task::{End, Result, root};
 use crate::{copy, product};
 
@@ -12,7 +12,7 @@ use crate::{copy, product};
 const FOLDERS: [&str; 4] = ["crates", "docs", "tests", "xtask"];
 
 pub(crate) fn run() -> Result<End> {
-    let target = Metadata::load()?.target_directory;
+    let target = target_directory()?;
     let (Some(ruff), Some(mypy)) = (tool("ruff", &target), tool("mypy", &target)) else {
         return Ok(missing("ruff and mypy"));
     };
@@ -46,7 +46,7 @@ pub(crate) fn check_package(action: &str) -> Result<End> {
     if !is_installed() {
         return Ok(End::Skipped("needs Python 3.10 or later, with venv".into()));
     }
-    let target = Metadata::load()?.target_directory;
+    let target = target_directory()?;
     let mut check = Command::new(root().join("python/check"));
     if action == "test" {
         let build = ["build", "--quiet", "--locked", "--bin", "atomix"];

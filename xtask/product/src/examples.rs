@@ -8,7 +8,7 @@ use std::time::Duration;
 use atomix_cli::cluster::Cluster;
 
 use crate::command::{cargo, pass};
-use crate::metadata::Metadata;
+use crate::metadata::target_directory;
 use crate::server;
 use crate::task::{End, Result};
 
@@ -22,7 +22,7 @@ pub(crate) fn run() -> Result<End> {
     pass(build.args(["--bin", "example-*", "--bin", "atomix"]))?;
     // This client must be built alone, because the workspace would turn on all features of `atomix`.
     pass(&mut cargo(&["build", "--quiet", "--locked", "--package", "example-map-client"]))?;
-    let target = Metadata::load()?.target_directory.join("debug");
+    let target = target_directory()?.join("debug");
     pass(&mut Command::new(target.join("example-own-storage")))?;
     server::run(async {
         let cluster = Cluster::start(&target.join("atomix"), 3, &[])?;

@@ -8,7 +8,7 @@ pub(crate) use harness::server::{atomix, files, finish, run, stop, used};
 use xtask::product::PROFILE;
 
 use crate::command::{cargo, pass};
-use crate::metadata::Metadata;
+use crate::metadata::target_directory;
 use crate::task::Result;
 
 /// The folder of [`PROFILE`] below the target folder.
@@ -42,7 +42,7 @@ pub(crate) fn build() -> Result<PathBuf> {
         build.args(["--package", xtask::product::PACKAGE]);
     }
     pass(&mut build)?;
-    Ok(Metadata::load()?.target_directory.join(PROFILE_FOLDER).join("atomix"))
+    Ok(target_directory()?.join(PROFILE_FOLDER).join("atomix"))
 }
 
 /// Returns the number of a log's segment from the name of its file.

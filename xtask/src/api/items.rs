@@ -7,8 +7,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
+use cargo_metadata::Package;
+
 use crate::command::{cargo, output, pass, words};
-use crate::metadata::{Metadata, Package};
+use crate::metadata::{folder, workspace};
 use crate::task::Result;
 
 /// The version of rustdoc's JSON, which is unstable. Raise it together with the crate `public-api`.
@@ -37,12 +39,12 @@ pub(super) fn can_read_rustdoc() -> Result<bool> {
 
 /// Returns the listing of each public crate, keyed by the name of its file.
 pub(super) fn list() -> Result<BTreeMap<String, String>> {
-    let metadata = Metadata::load()?;
+    let metadata = workspace()?;
     let crates = metadata.workspace_root.join("crates");
     let is_public =
-        |package: &&Package| package.folder().starts_with(&crates) && package.name != INTERNAL_CRATE;
-    let packages = Vec::from_iter(metadata.ours().filter(is_public));
-    let target = &metadata.target_directory;
+        |package: &&Package| folder(package).starts_with(&crates) && package.name != INTERNAL_CRATE;
+    let packages = Vec::from_iter(metadata.packages.iter().filter(is_public));
+    let target = metadata.target_directory.as_std_path();
 
     pass(&mut cargo(&words(
         "build --quiet --locked --package xtask --features public-api --bin public-items",

@@ -13,7 +13,7 @@ use std::process::Command;
 
 use crate::command::{output, pass};
 use crate::copy::{self, Files};
-use crate::metadata::Metadata;
+use crate::metadata::target_directory;
 use crate::task::{Context as _, End, Result, root};
 
 const FOLDER: &str = "docs/operations/deploy";
@@ -39,7 +39,7 @@ pub(crate) fn run() -> Result<End> {
     // `helm upgrade --reuse-values` uses the old chart's defaults, so newer values are unset.
     let mut upgraded = chart.clone();
     upgraded.insert("values.yaml".into(), fs::read(released_chart()?.join("values.yaml"))?);
-    let copy = Metadata::load()?.target_directory.join("released/chart");
+    let copy = target_directory()?.join("released/chart");
     copy::write(&copy, &upgraded)?;
     lint(&copy).context("with the released values")?;
 

@@ -2,37 +2,40 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cargo_metadata::{Dependency, Metadata, Package};
+
 use super::{Ours, Outside, Rule, TABLE, Violation, row_of, short};
 use crate::command::words;
-use crate::metadata::{Dependency, Metadata, Package};
+use crate::metadata::{folder, shipped};
 
 /// Returns the number of dependencies between the crates.
 pub(super) fn count(metadata: &Metadata) -> usize {
-    metadata.ours().flat_map(Package::shipped).filter(|used| is_ours(metadata, &used.name)).count()
+    metadata.packages.iter().flat_map(shipped).filter(|used| is_ours(metadata, &used.name)).count()
 }
 
 /// Compares the metadata with the table, and returns the violations.
 pub(super) fn check(metadata: &Metadata) -> Vec<Violation> {
     let mut violations = Vec::new();
-    let is_in =
-        |package: &Package, folder| package.folder().starts_with(metadata.workspace_root.join(folder));
+    let is_in = |package: &Package, top| folder(package).starts_with(metadata.workspace_root.join(top));
     // End-to-end tests and examples may use everything, as users do.
-    for package in metadata.ours().filter(|package| !is_in(package, "tests")) {
-        let name = &package.name;
+    for package in metadata.packages.iter().filter(|package| !is_in(package, "tests")) {
+        let name = package.name.as_str();
         let Some(row) = row_of(name) else {
             violations
                 .push((Rule::Row, format!("{name} is not in the crate table (xtask/src/layers/mod.rs)")));
             continue;
         };
-        let problems = package.shipped().filter_map(|used| check_edge(metadata, row, used));
+        let problems = shipped(package).filter_map(|used| check_edge(metadata, row, used));
         violations.extend(problems.map(|(rule, problem)| (rule, format!("{name} -> {problem}"))));
         // With one binary in `crates/`, `cargo run` works without arguments.
-        if let Some(second) = package.targets_of("test").nth(1) {
+        if let Some(second) =
+            package.targets.iter().filter(|target| target.is_test()).map(|test| &test.name).nth(1)
+        {
             let remedy = "each is linked anew, so make it a module of the first";
             violations
                 .push((Rule::OneTest, format!("{name} has a second integration test, `{second}`: {remedy}")));
         }
-        for binary in package.targets_of("bin") {
+        for binary in package.targets.iter().filter(|target| target.is_bin()).map(|binary| &binary.name) {
             if is_in(package, "crates") && (name != "atomix-cli" || binary != "atomix") {
                 violations.push((
                     Rule::OneBinary,
@@ -45,7 +48,7 @@ pub(super) fn check(metadata: &Metadata) -> Vec<Violation> {
 }
 
 fn is_ours(metadata: &Metadata, name: &str) -> bool {
-    metadata.ours().any(|package| package.name == name)
+    metadata.packages.iter().any(|package| package.name == name)
         || (name.starts_with("atomix") && row_of(name).is_some())
 }
 
@@ -78,9 +81,9 @@ fn list_of(outside: Outside) -> Option<&'static str> {
 
 /// Returns the rows of the table without a crate, and the permissions that no crate uses.
 pub(super) fn unmatched(metadata: &Metadata) -> Vec<Violation> {
-    let package = |row: &str| metadata.ours().find(|package| short(&package.name) == row);
+    let package = |row: &str| metadata.packages.iter().find(|package| short(&package.name) == row);
     let uses = |row: &str, name: &str| {
-        package(row).is_some_and(|it| it.shipped().any(|used| short(&used.name) == name))
+        package(row).is_some_and(|it| shipped(it).any(|used| short(&used.name) == name))
     };
     let mut stale = BTreeSet::new();
     for (row, ours, outside) in TABLE {
@@ -128,103 +131,35 @@ pub(super) fn tokio(trees: &BTreeMap<String, String>) -> Vec<Violation> {
 
 #[cfg(test)]
 mod tests {
+    use cargo_metadata::DependencyKind::{Build, Development, Normal};
+
     use super::*;
+    use crate::layers::plants::add_dependency;
 
-    /// Name, kind, features.
-    type Edge<'a> = (&'a str, Option<&'a str>, &'a [&'a str]);
-
-    fn metadata(packages: &[(&str, &[Edge<'_>])]) -> Metadata {
-        let id = |name: &str| format!("path+file:///w/{name}");
-        Metadata {
-            packages: packages
-                .iter()
-                .map(|(name, dependencies)| Package {
-                    id: id(name),
-                    name: (*name).into(),
-                    version: "0.1.0".into(),
-                    license: None,
-                    manifest_path: format!("/w/crates/{name}/Cargo.toml").into(),
-                    dependencies: dependencies
-                        .iter()
-                        .map(|(name, kind, features)| Dependency {
-                            name: (*name).into(),
-                            kind: kind.map(str::to_owned),
-                            features: features.iter().map(|f| (*f).to_owned()).collect(),
-                            uses_default_features: false,
-                        })
-                        .collect(),
-                    features: [].into(),
-                    targets: Vec::new(),
-                })
-                .collect(),
-            workspace_members: packages.iter().map(|(name, _)| id(name)).collect(),
-            workspace_default_members: [].into(),
-            workspace_root: "/w".into(),
-            target_directory: "/w/target".into(),
+    /// The plants show that each rule can fail. This test also shows what the rules allow.
+    #[test]
+    fn a_new_dependency_is_judged_by_its_crate_kind_and_features() {
+        let metadata = crate::metadata::workspace().expect("cargo runs");
+        let before = check(&metadata);
+        for (from, to, kind, features, expected) in [
+            ("atomix-server", "atomix-engine", Normal, "", None),
+            ("atomix", "atomix-server", Normal, "", None),
+            ("atomix-raft", "atomix-storage", Normal, "", Some(Rule::Edge)),
+            ("atomix-collections", "atomix-raft", Build, "", Some(Rule::Edge)),
+            ("atomix-collections", "atomix-testkit", Development, "", None),
+            ("atomix-collections", "atomix-testkit", Normal, "", Some(Rule::Edge)),
+            ("atomix-raft", "bytes", Normal, "", None),
+            ("atomix-raft", "tokio", Normal, "", Some(Rule::OutsideCrate)),
+            ("atomix-session", "tokio", Normal, "sync", None),
+            ("atomix-session", "tokio", Normal, "sync rt", Some(Rule::TokioFeature)),
+            ("atomix-server", "tokio", Normal, "rt net", None),
+            ("atomix-cli", "clap", Normal, "", None),
+        ] {
+            let mut changed = metadata.clone();
+            let package = changed.packages.iter_mut().find(|package| package.name == from).expect(from);
+            add_dependency(package, to, &words(features)).expect("it has dependencies").kind = kind;
+            let found = check(&changed).into_iter().find(|violation| !before.contains(violation));
+            assert_eq!(found.map(|(rule, _)| rule), expected, "{from} -> {to}");
         }
-    }
-
-    #[track_caller]
-    fn check_one(package: &str, dependency: Edge<'_>, expected: Option<&str>) {
-        let found = check(&metadata(&[(package, &[dependency])]));
-        match expected {
-            None => assert_eq!(found, []),
-            Some(words) => {
-                assert_eq!(found.len(), 1, "{found:?}");
-                assert!(found[0].1.contains(words), "{found:?}");
-            }
-        }
-    }
-
-    #[test]
-    fn edges_of_the_table_pass() {
-        check_one("atomix-raft", ("atomix-protocol", None, &[]), None);
-        check_one("atomix-server", ("atomix-engine", None, &[]), None);
-        check_one("atomix-cli", ("atomix", None, &[]), None);
-        check_one("atomix", ("atomix-server", None, &[]), None);
-    }
-
-    #[test]
-    fn a_planted_edge_fails() {
-        check_one("atomix-raft", ("atomix-storage", None, &[]), Some("atomix-raft -> atomix-storage"));
-        check_one(
-            "atomix-collections",
-            ("atomix-raft", Some("build"), &[]),
-            Some("atomix-collections -> atomix-raft"),
-        );
-        check_one("atomix-testkit", ("atomix", None, &[]), Some("atomix-testkit -> atomix"));
-    }
-
-    #[test]
-    fn tests_may_use_the_testkit() {
-        check_one("atomix-collections", ("atomix-testkit", Some("dev"), &[]), None);
-        check_one("atomix-collections", ("atomix-testkit", None, &[]), Some("not an edge"));
-    }
-
-    #[test]
-    fn a_crate_outside_the_table_fails() {
-        check_one("atomix-misc", ("bytes", None, &[]), Some("not in the crate table"));
-    }
-
-    #[test]
-    fn outside_crates_and_features_are_bounded_where_purity_matters() {
-        check_one("atomix-raft", ("bytes", None, &[]), None);
-        check_one("atomix-raft", ("tokio", None, &[]), Some("outside crates"));
-        check_one("atomix-session", ("tokio", None, &["sync"]), None);
-        check_one("atomix-session", ("tokio", None, &["sync", "rt"]), Some("feature `rt`"));
-        check_one("atomix-server", ("tokio", None, &["rt", "net"]), None);
-        check_one("atomix-engine", ("tracing", None, &[]), Some("outside crates"));
-        check_one("atomix-cli", ("clap", None, &[]), None);
-    }
-
-    #[test]
-    fn a_second_binary_fails() {
-        let mut metadata = metadata(&[("atomix-server", &[])]);
-        metadata.packages[0].targets = vec![crate::metadata::Target {
-            name: "atomixd".into(),
-            kind: vec!["bin".into()],
-            ..Default::default()
-        }];
-        assert_eq!(check(&metadata).len(), 1);
     }
 }

@@ -22,8 +22,10 @@ pub(crate) mod source;
 
 use std::collections::BTreeMap;
 
+use cargo_metadata::Metadata;
+
 use crate::command::{cargo, output, words};
-use crate::metadata::Metadata;
+use crate::metadata::workspace;
 use crate::task::{End, Result};
 use Ours::{AllBut, Only};
 use Outside::{Any, Full, Small};
@@ -170,13 +172,12 @@ struct Workspace {
 
 impl Workspace {
     fn load() -> Result<Self> {
-        let metadata = Metadata::load()?;
+        let metadata = workspace()?;
         let mut trees = BTreeMap::new();
-        let is_small =
-            |name: &&String| matches!(row_of(name), Some((_, Small(list))) if list.contains("tokio"));
-        for name in metadata.ours().map(|package| &package.name).filter(is_small) {
+        let is_small = |name: &&str| matches!(row_of(name), Some((_, Small(list))) if list.contains("tokio"));
+        for name in metadata.packages.iter().map(|package| package.name.as_str()).filter(is_small) {
             let mut tree = cargo(&words("tree --locked --prefix none --edges normal,features --package"));
-            trees.insert(name.clone(), output(tree.arg(name).current_dir(&metadata.workspace_root))?);
+            trees.insert(name.into(), output(tree.arg(name).current_dir(&metadata.workspace_root))?);
         }
         Ok(Workspace { files: source::read(&metadata)?, metadata, trees })
     }
@@ -200,7 +201,7 @@ pub(crate) fn run(plant: bool) -> Result<End> {
     if plant {
         return plants::check(&workspace);
     }
-    let crates = workspace.metadata.ours().count();
+    let crates = workspace.metadata.packages.len();
     let edges = edges::count(&workspace.metadata);
     println!("layers: {crates} crates, {edges} edges between them, {} files", workspace.files.len());
     for (below, lines, path) in source::longest(&workspace) {

@@ -1,12 +1,12 @@
 //! `cargo xtask layers --plant`: tests the check itself, by planting violations in an in-memory copy of the
 //! workspace and confirming that each one is detected.
 
+use cargo_metadata::{Dependency, DependencyKind, Package, PackageName, TargetKind};
 use clap::ValueEnum as _;
 
 use super::sides::SOURCES;
 use super::source::{BAN_LIST, NO_STD};
 use super::{Rule, Workspace};
-use crate::metadata::{Dependency, Package, Target};
 use crate::task::{End, Result};
 
 /// The rule, a part of the expected message, and the change that breaks the rule. A change returns `None` if
@@ -28,14 +28,8 @@ const PLANTS: &[Plant] = &[
     (Rule::IndirectTokioFeature, "feature `net`", |it| {
         it.trees.get_mut("atomix-resource").map(|tree| tree.push_str("tokio feature \"net\" (*)\n"))
     }),
-    (Rule::OneBinary, "`atomixd`", |it| {
-        let binary = Target { name: "atomixd".into(), kind: vec!["bin".into()], ..Target::default() };
-        package(it, "atomix-server").map(|package| package.targets.push(binary))
-    }),
-    (Rule::OneTest, "`more`", |it| {
-        let test = Target { name: "more".into(), kind: vec!["test".into()], ..Target::default() };
-        package(it, "atomix-server").map(|package| package.targets.push(test))
-    }),
+    (Rule::OneBinary, "`atomixd`", |it| add_target(it, TargetKind::Bin, "atomixd")),
+    (Rule::OneTest, "`more`", |it| add_target(it, TargetKind::Test, "more")),
     (Rule::Lints, "crates/client/Cargo.toml", |it| erase(it, "crates/client/Cargo.toml", "[lints]")),
     (Rule::NoStd, "crates/protocol", |it| erase(it, "crates/protocol/src/lib.rs", NO_STD)),
     (Rule::NoStd, "crates/raft", |it| erase(it, "crates/raft/src/lib.rs", NO_STD)),
@@ -90,13 +84,32 @@ fn package<'a>(workspace: &'a mut Workspace, name: &str) -> Option<&'a mut Packa
 }
 
 fn rename(workspace: &mut Workspace, from: &str, to: &str) -> Option<()> {
-    package(workspace, from).map(|package| package.name = to.into())
+    package(workspace, from).map(|package| package.name = PackageName::new(to.into()))
 }
 
 fn depend(workspace: &mut Workspace, from: &str, to: &str, features: &[&str]) -> Option<()> {
-    let features = features.iter().map(|feature| (*feature).to_owned()).collect();
-    let dependency = Dependency { name: to.into(), features, ..Dependency::default() };
-    package(workspace, from).map(|package| package.dependencies.push(dependency))
+    add_dependency(package(workspace, from)?, to, features).map(drop)
+}
+
+/// Adds a normal dependency. Its other fields come from an existing one, because it has no constructor.
+pub(super) fn add_dependency<'a>(
+    from: &'a mut Package,
+    to: &str,
+    features: &[&str],
+) -> Option<&'a mut Dependency> {
+    let mut new = from.dependencies.first()?.clone();
+    (new.name, new.kind, new.uses_default_features) = (to.into(), DependencyKind::Normal, false);
+    new.features = features.iter().map(|feature| (*feature).to_owned()).collect();
+    from.dependencies.push(new);
+    from.dependencies.last_mut()
+}
+
+fn add_target(workspace: &mut Workspace, kind: TargetKind, name: &str) -> Option<()> {
+    let targets = &mut package(workspace, "atomix-server")?.targets;
+    let mut new = targets.first()?.clone();
+    (new.name, new.kind) = (name.into(), vec![kind]);
+    targets.push(new);
+    Some(())
 }
 
 fn drop_dependency(workspace: &mut Workspace, from: &str, to: &str) -> Option<()> {

@@ -4,9 +4,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use cargo_metadata::Metadata;
+
 use super::{Rule, Violation, Workspace};
 use crate::copy;
-use crate::metadata::Metadata;
+use crate::metadata::folder;
 use crate::task::{Context as _, Result};
 
 pub(super) const BAN_LIST: &str = "#![deny(clippy::disallowed_methods, clippy::disallowed_types)]";
@@ -34,10 +36,10 @@ const TESTS: [&str; 2] = ["*/tests.rs", "*/tests/*"];
 
 /// Reads the manifests and sources of all members.
 pub(super) fn read(metadata: &Metadata) -> Result<BTreeMap<String, String>> {
-    let root = &metadata.workspace_root;
+    let root = metadata.workspace_root.as_std_path();
     let mut files = BTreeMap::new();
-    for package in metadata.ours() {
-        let folder = package.folder().strip_prefix(root)?.display();
+    for package in &metadata.packages {
+        let folder = folder(package).strip_prefix(root)?.display();
         for (path, bytes) in
             copy::read_some(root, &[&format!("{folder}/Cargo.toml"), &format!("{folder}/src")])?
         {

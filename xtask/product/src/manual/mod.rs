@@ -32,7 +32,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Instant;
 
-use crate::metadata::Metadata;
+use crate::metadata::target_directory;
 use crate::task::{Context as _, End, Result, root, usage};
 use crate::{copy, server};
 use page::{Language, Page, Treatment};
@@ -77,8 +77,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<End> {
 
     let scripts: Vec<Script> = pages.iter().filter_map(Script::of).collect();
     let network = if arguments.no_namespaces { Network::Shared } else { Network::best() };
-    let shell =
-        Shell::new(&atomix, &project::stand_in(&xtask, &Metadata::load()?.target_directory), network)?;
+    let shell = Shell::new(&atomix, &project::stand_in(&xtask, &target_directory()?), network)?;
     problems.extend(run_scripts(&shell, &scripts));
 
     for problem in &problems {

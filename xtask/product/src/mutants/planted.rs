@@ -15,7 +15,7 @@ use super::list::{Mutant, Test};
 use super::patch;
 use crate::command::{cargo, output, pass};
 use crate::copy;
-use crate::metadata::Metadata;
+use crate::metadata::target_directory;
 use crate::task::{Context as _, End, Result};
 
 /// The package and binary of the copy.
@@ -55,7 +55,7 @@ pub(super) struct PlantedCopy {
 impl PlantedCopy {
     /// Updates the copy.
     pub(super) fn copy(mutants: &[Mutant]) -> Result<PlantedCopy> {
-        let target = Metadata::load()?.target_directory;
+        let target = target_directory()?;
         let folder = target.join("mutants");
         let files = source(crate::task::root(), mutants)?;
         copy::write(&folder, &files).context(folder.display())?;

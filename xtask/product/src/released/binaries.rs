@@ -8,7 +8,7 @@ use xtask::breaks;
 use super::release::{PROGRAMS, Release};
 use crate::command::{cargo, output, pass, words};
 use crate::copy::{self, Files};
-use crate::metadata::Metadata;
+use crate::metadata::target_directory;
 use crate::mirror::Mirror;
 use crate::task::{Context as _, Result};
 
@@ -36,7 +36,7 @@ pub(super) struct Program {
 impl Binaries {
     /// Updates the mirror, and builds all programs.
     pub(super) fn build(release: &Release) -> Result<Binaries> {
-        let mirror = Mirror::new(&Metadata::load()?.target_directory, "released/mirror");
+        let mirror = Mirror::new(&target_directory()?, "released/mirror");
         let mut binaries = Binaries { mirror, programs: Vec::new() };
         binaries.add(release).context(&release.name)?;
         binaries.mirror.write_root(&format!("programs/{}/*", release.name))?;

@@ -8,7 +8,7 @@ use harness::history::{check_out, copy_profiles};
 use super::release::{COMMIT, Release};
 use crate::command::{cargo, pass, words};
 use crate::copy;
-use crate::metadata::Metadata;
+use crate::metadata::target_directory;
 use crate::task::{Result, root};
 
 /// Places of source and binary in the target folder of a release.
@@ -41,7 +41,7 @@ pub(super) fn build(release: &Release) -> Result<PathBuf> {
         copy_profiles(root(), &source)?;
         println!("released: building the server of {}", release.name);
         share_dependencies(&source)?;
-        let shared = Metadata::load()?.target_directory;
+        let shared = target_directory()?;
         let folders = [("CARGO_BUILD_BUILD_DIR", &shared), ("CARGO_TARGET_DIR", &target)];
         pass(cargo(&words("build --quiet --workspace --bin atomix")).current_dir(source).envs(folders))?;
     }
@@ -71,5 +71,5 @@ fn share_dependencies(source: &Path) -> Result<()> {
 
 /// Returns the folder in which the server of a release is built.
 fn target(release: &Release) -> Result<PathBuf> {
-    Ok(Metadata::load()?.target_directory.join("released").join(&release.name))
+    Ok(target_directory()?.join("released").join(&release.name))
 }

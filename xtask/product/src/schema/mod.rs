@@ -13,7 +13,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
 use crate::command::pass;
-use crate::metadata::Metadata;
+use crate::metadata::target_directory;
 use crate::task::{Context as _, End, Result, root};
 use crate::{python, server};
 
@@ -37,7 +37,7 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) async fn run(arguments: &Arguments) -> Result<End> {
-    let Some(schemathesis) = python::tool("schemathesis", &Metadata::load()?.target_directory) else {
+    let Some(schemathesis) = python::tool("schemathesis", &target_directory()?) else {
         return Ok(python::missing("schemathesis"));
     };
     let executable = arguments.server.executable()?;
