@@ -67,6 +67,41 @@ async fn exit_codes_can_postpone_delay_or_bury_a_task() {
 }
 
 #[tokio::test]
+async fn only_a_postponement_spares_the_last_attempt() {
+    let (_cluster, shell) = with_tasks("3 4 6", "--attempts 1").await;
+    shell.write("job", "exit $ATOMIX_TASK");
+    let mut worker = shell.start("tasks work /t --postpone-on 3=1h --retry-on 4=1h -- sh job");
+    worker.says("exit code 6; that was the last attempt").await;
+    let tasks = listed(&shell).await;
+    let found = tasks.iter().map(|task| json!([task["state"], task["attempts"], task["errors"][0]["text"]]));
+    let expected = [
+        json!(["waiting", 0, "exit code 3"]),
+        json!(["dead", 1, "exit code 4"]),
+        json!(["dead", 1, "exit code 6"]),
+    ];
+    assert_eq!(Vec::from_iter(found), expected);
+    assert!(tasks[0]["due_in_ms"].as_u64() > Some(3_000_000), "{tasks:?}");
+}
+
+#[tokio::test]
+async fn a_signal_spares_the_last_attempt_unless_it_is_the_only_one() {
+    for (attempts, words, state) in [(1, "the attempt failed", "dead"), (2, "returned to", "waiting")] {
+        let (_cluster, shell) = with_tasks("a", &format!("--attempts {attempts} --backoff none")).await;
+        for _ in 1..attempts {
+            shell.run("tasks run /t -- false").await.check(1, &[]);
+        }
+        let mut run = shell.start("tasks run /t -- sh job");
+        let command = begun(&mut run).await;
+        run.signal(Signal::TERM);
+        run.says("a second signal").await;
+        kill_process_group(command.supervisor, Signal::TERM).expect("a signal");
+        run.ended().await.check(130, &[words]);
+        let task = &listed(&shell).await[0];
+        assert_eq!(json!([task["state"], task["attempts"]]), json!([state, 1]));
+    }
+}
+
+#[tokio::test]
 async fn an_aborted_command_is_stopped_and_its_group_continues() {
     let (_cluster, shell) = with_tasks("a", "--group g --unique").await;
     let mut worker = shell.start("tasks work /t --concurrency 2 -- sh job");

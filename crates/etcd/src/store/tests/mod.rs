@@ -334,6 +334,49 @@ fn a_change_of_leader_spares_each_lease_for_a_limited_time() {
     assert!(it.seconds_left(3) <= Some(600 - 30), "a long lease is prolonged");
 }
 
+// Rule: K4
+#[test]
+fn a_lease_that_is_renewed_between_two_leader_changes_gets_a_full_grace_period_at_the_second() {
+    for is_granted_again in [false, true] {
+        let it = Clocked::new();
+        // The grace period of this lease is 8 seconds.
+        let grant = || it.run(Grant { id: 1, seconds: 6, quota: NO_QUOTA }).unwrap();
+        grant();
+        it.pass(5);
+        it.cluster.change_leader();
+        // The lease's own deadline passes, so it starts to use its first grace period.
+        it.pass(1);
+        it.pass(1);
+        if is_granted_again {
+            it.run(Revoke { id: 1 }).unwrap();
+            grant();
+        } else {
+            it.run(KeepAlive { id: 1 }).unwrap();
+        }
+        it.pass(5);
+        it.cluster.change_leader();
+        for left in (1..=8).rev() {
+            assert_eq!(it.seconds_left(1), Some(left), "the first grace period limits the second");
+            it.pass(1);
+        }
+        assert_eq!(it.seconds_left(1), None);
+    }
+}
+
+#[test]
+fn waiting_for_an_import_uses_up_none_of_a_grace_period() {
+    let it = Clocked::new();
+    let import = it.run(BeginImport {}).unwrap();
+    it.run(Import { import, leases: vec![(1, 6)], entries: Vec::new(), quota: NO_QUOTA }).unwrap();
+    it.pass(5);
+    it.run(FinishImport { import, revision: 9 }).unwrap();
+    // The lease's own deadline passes, but its TTL counts from the end of the import.
+    it.pass(1);
+    it.pass(4);
+    it.cluster.change_leader();
+    assert_eq!(it.seconds_left(1), Some(8));
+}
+
 #[test]
 fn changing_leaders_spare_a_lease_once_after_each_renewal() {
     assert_eq!(postcard::to_allocvec(&super::state::Due::ReprieveLimit(1)).unwrap(), [3, 2]);
@@ -346,12 +389,8 @@ fn changing_leaders_spare_a_lease_once_after_each_renewal() {
             }
             it.seconds_left(1).is_some()
         };
-        let grant = || it.run(Grant { id: 1, seconds: 2, quota: NO_QUOTA }).unwrap();
-        grant();
-        assert!(survives(5));
-        it.run(Revoke { id: 1 }).unwrap();
-        grant();
-        assert!(survives(5), "the limit of an earlier lease counts");
+        it.run(Grant { id: 1, seconds: 2, quota: NO_QUOTA }).unwrap();
+        assert!(survives(3));
         it.run(KeepAlive { id: 1 }).unwrap();
         assert!(survives(5), "the limit outlasts a renewal");
         assert_eq!(survives(2), level == 0);
