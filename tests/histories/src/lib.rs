@@ -20,7 +20,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 pub use crate::client::{Client, NO_REQUEST, PATH};
 pub use crate::reservations::ReservationModel;
-pub use crate::server::{Server, encode};
+pub use crate::server::{Server, command_entry, encode};
 pub use crate::state::State;
 
 /// Number of histories at the full size, unless `PROPTEST_CASES` asks for more.

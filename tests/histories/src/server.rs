@@ -1,4 +1,5 @@
-//! Applies log entries directly to the real session table and registry, for use in exhaustive searches.
+//! Applies log entries directly to the real session table and registry, for exhaustive searches, the
+//! `operations` benchmark and the fuzzer.
 
 use std::fmt;
 use std::time::Duration;
@@ -11,19 +12,21 @@ use atomix_resource::{
     SharedState, Sharing,
 };
 use atomix_session::table::{Limits, Table};
-use atomix_session::{Levels, StateMachine};
+use atomix_session::{Levels, QueryContext, StateMachine};
 use serde::Serialize;
 
 use crate::PATH;
 
 const TERM: Term = Term(1);
 
-/// The state of one server, for exhaustive searches. Unlike a clone of a `Loopback`, a clone of this type is an
+/// The state of one server. Unlike a clone of a `Loopback`, a clone of this type is an
 /// independent copy, so a search can branch from any state.
 #[derive(Clone)]
 pub struct Server {
-    table: Table,
-    registry: Registry,
+    /// The sessions.
+    pub table: Table,
+    /// The resources.
+    pub registry: Registry,
     /// The time of the next log entry.
     pub now: ClusterTime,
 }
@@ -102,27 +105,31 @@ impl Server {
 
     /// Applies the first entry of a new leader.
     pub fn change_leader(&mut self) {
-        self.append_as(EntryKind::NoOp, &SessionEntry::Time);
+        let entry = Entry { kind: EntryKind::NoOp, ..self.next_entry(&SessionEntry::Time) };
+        self.table.apply(&entry, &mut self.registry);
     }
 
     fn submit(&mut self, caller: &mut Caller, envelope: &Envelope) {
         caller.sequence = caller.sequence.next();
-        let header = CommandHeader {
-            session: caller.session,
-            sequence: caller.sequence,
-            lowest_unanswered: caller.sequence,
-            acknowledged_event: Index::ZERO,
-        };
-        self.append(&SessionEntry::Command(header, envelope.encode()));
+        self.append(&command_entry(caller.session, caller.sequence, envelope.encode()));
     }
 
-    fn append(&mut self, entry: &SessionEntry) {
-        self.append_as(EntryKind::Session, entry);
+    /// Runs an encoded query.
+    pub fn query(&self, session: SessionId, envelope: &Bytes) -> Bytes {
+        let (index, time) = self.table.applied();
+        self.registry.query(&QueryContext { index, time, session, levels: self.table.levels() }, envelope)
     }
 
-    fn append_as(&mut self, kind: EntryKind, entry: &SessionEntry) {
+    /// Applies `entry` as the next log entry.
+    pub fn append(&mut self, entry: &SessionEntry) {
+        self.table.apply(&self.next_entry(entry), &mut self.registry);
+    }
+
+    /// Returns the log entry that [`Server::append`] would apply.
+    #[must_use]
+    pub fn next_entry(&self, entry: &SessionEntry) -> Entry {
         let id = EntryId::new(TERM, self.table.applied().0.next());
-        self.table.apply(&Entry { id, time: self.now, kind, payload: entry.encode() }, &mut self.registry);
+        Entry { id, time: self.now, kind: EntryKind::Session, payload: entry.encode() }
     }
 }
 
@@ -130,6 +137,13 @@ impl fmt::Debug for Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Server").field("applied", &self.table.applied()).finish_non_exhaustive()
     }
+}
+
+/// Returns the entry for a command of a client that has received all earlier replies.
+pub fn command_entry(session: SessionId, sequence: Sequence, envelope: Bytes) -> SessionEntry {
+    let header =
+        CommandHeader { session, sequence, lowest_unanswered: sequence, acknowledged_event: Index::ZERO };
+    SessionEntry::Command(header, envelope)
 }
 
 /// Leaves out the descriptions of clients, which would only make each copy larger.

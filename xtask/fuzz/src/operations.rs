@@ -5,12 +5,10 @@
 
 use std::cell::LazyCell;
 
-use atomix::resource::Registry;
-use atomix_protocol::session::{Close, CommandHeader, SessionEntry};
-use atomix_protocol::{ClusterTime, Entry, EntryId, EntryKind, Index, SessionId, Term};
-use atomix_session::table::Table;
-use atomix_session::{QueryContext, StateMachine};
+use atomix_protocol::SessionId;
+use atomix_protocol::session::{Close, SessionEntry};
 use bytes::Bytes;
+use test_histories::{Server, command_entry};
 
 use crate::scenes::{self, SCENES};
 use crate::snapshots;
@@ -27,8 +25,9 @@ const HOUR_MS: u64 = 3_600_000;
 
 thread_local! {
     /// The state at the end of each scene.
-    static STATES: LazyCell<Vec<(Table, Registry)>> = LazyCell::new(|| {
-        SCENES.iter().map(|scene| snapshots::read(&scene.snapshot).expect("a valid snapshot")).collect()
+    static STATES: LazyCell<Vec<Server>> = LazyCell::new(|| {
+        let states = SCENES.iter().map(|scene| snapshots::read(&scene.snapshot).expect("a valid snapshot"));
+        states.map(|(table, registry)| Server { now: table.applied().1, table, registry }).collect()
     });
 }
 
@@ -36,15 +35,15 @@ thread_local! {
 pub(crate) fn run(input: &[u8]) -> bool {
     let Some((scene, mut steps)) = input.split_first() else { return false };
     let state = STATES.with(|states| states.get(usize::from(*scene)).cloned());
-    let Some((mut table, mut registry)) = state else { return false };
-    let sessions = Vec::from_iter(table.sessions().map(|(session, _)| session));
+    let Some(mut server) = state else { return false };
+    let sessions = Vec::from_iter(server.table.sessions().map(|(session, _)| session));
     while let [flags, length, rest @ ..] = steps {
         let envelope;
         (envelope, steps) = rest.split_at(rest.len().min(usize::from(*length)));
         let session = sessions[usize::from(flags & SECOND)];
-        step(&mut table, &mut registry, session, *flags, Bytes::copy_from_slice(envelope));
+        step(&mut server, session, *flags, Bytes::copy_from_slice(envelope));
     }
-    snapshots::check_written(&table, &registry);
+    snapshots::check_written(&server.table, &server.registry);
     true
 }
 
@@ -64,26 +63,15 @@ fn encode(call: &scenes::Call) -> Option<Vec<u8>> {
     Some([&[flags, u8::try_from(call.envelope.len()).ok()?], &call.envelope[..]].concat())
 }
 
-fn step(table: &mut Table, registry: &mut Registry, session: SessionId, flags: u8, envelope: Bytes) {
-    let Some(info) = table.session(session) else { return };
+fn step(server: &mut Server, session: SessionId, flags: u8, envelope: Bytes) {
+    let Some(sequence) = server.table.session(session).map(|info| info.last_sequence.next()) else { return };
     if flags & QUERY == 0 {
-        let sequence = info.last_sequence.next();
-        let header =
-            CommandHeader { session, sequence, lowest_unanswered: sequence, acknowledged_event: Index::ZERO };
-        let delay = if flags & LATER == 0 { 0 } else { HOUR_MS };
-        append(table, registry, delay, &SessionEntry::Command(header, envelope));
+        server.now.0 += if flags & LATER == 0 { 0 } else { HOUR_MS };
+        server.append(&command_entry(session, sequence, envelope));
     } else {
-        let (index, time) = table.applied();
-        registry.query(&QueryContext { index, time, session, levels: table.levels() }, &envelope);
+        server.query(session, &envelope);
     }
     if flags & CLOSES != 0 {
-        append(table, registry, 0, &SessionEntry::Close(Close { session }));
+        server.append(&SessionEntry::Close(Close { session }));
     }
-}
-
-fn append(table: &mut Table, registry: &mut Registry, delay_ms: u64, entry: &SessionEntry) {
-    let (index, time) = table.applied();
-    let id = EntryId::new(Term(1), index.next());
-    let time = ClusterTime(time.0 + delay_ms);
-    table.apply(&Entry { id, time, kind: EntryKind::Session, payload: entry.encode() }, registry);
 }

@@ -110,17 +110,21 @@ const TABLE: &[(&str, Ours, Outside)] = &[
     ("instructions", Only("atomix harness"), Any),
     (
         "bench",
-        Only("atomix cli client etcd harness protocol session storage storage-file transport transport-tcp"),
+        Only(
+            "atomix cli client etcd harness protocol session storage storage-file test-histories transport transport-tcp",
+        ),
         Any,
     ),
     (
         "fuzz-targets",
-        Only("atomix collections coordination messaging protocol session testkit variables"),
+        Only("atomix collections coordination messaging protocol session test-histories testkit variables"),
         Any,
     ),
     // End-to-end tests and examples may use everything, as users do. So the other crates below `tests` need
     // no rows.
     ("tests", AllBut(""), Any),
+    // This one has a row only because the benchmarks and the fuzzer use it.
+    ("test-histories", AllBut(""), Any),
 ];
 
 /// Returns the name of a package in the table.

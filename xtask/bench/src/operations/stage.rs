@@ -5,22 +5,19 @@ use std::time::{Duration, Instant};
 use atomix::resource::Registry;
 use atomix_protocol::codec::{from_bytes, take_from_bytes, to_bytes};
 use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Operation, OperationStatus, Sharing};
-use atomix_protocol::session::{CommandHeader, Open, SessionEntry};
+use atomix_protocol::session::{Open, SessionEntry};
 use atomix_protocol::{
-    ClientId, ClusterTime, Entry, EntryId, EntryKind, Index, InstanceId, ResourceId, Sequence, SessionId,
-    SessionKey, Term,
+    ClientId, ClusterTime, Index, InstanceId, ResourceId, Sequence, SessionId, SessionKey,
 };
+use atomix_session::StateMachine;
 use atomix_session::table::{Effect, Limits, Table};
-use atomix_session::{QueryContext, StateMachine};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use test_histories::{Server, command_entry};
 
 #[derive(Clone)]
-pub(super) struct Stage {
-    table: Table,
-    pub(super) registry: Registry,
-}
+pub(super) struct Stage(Server);
 
 /// A session with a handle.
 #[derive(Clone, Copy)]
@@ -74,11 +71,13 @@ impl Stage {
     /// A state without sessions and resources, at the highest levels.
     pub(super) fn new(registry: Registry) -> Self {
         let table = Table::new(Limits { sessions: usize::MAX, window: 1_024 });
-        Stage { table: table.with_levels(registry.kinds().into_iter().collect()), registry }
+        let table = table.with_levels(registry.kinds().into_iter().collect());
+        // The time stands still, so that no timer fires inside a measurement.
+        Stage(Server { table, registry, now: ClusterTime(1_000) })
     }
 
     pub(super) fn new_session(&self) -> SessionEntry {
-        let client = ClientId(self.table.applied().0.0.into());
+        let client = ClientId(self.0.table.applied().0.0.into());
         let principal = "anonymous".into();
         SessionEntry::Open(Open { client, attempt: 1, key: SessionKey(1), principal, timeout_ms: 10_000 })
     }
@@ -93,27 +92,20 @@ impl Stage {
 
     /// Returns the bodies of the events that a session has got after an entry.
     pub(super) fn events(&self, session: SessionId, after: Index) -> impl Iterator<Item = Bytes> {
-        self.table.events(session, after).flat_map(|(_, event)| event.bodies.clone())
+        self.0.table.events(session, after).flat_map(|(_, event)| event.bodies.clone())
     }
 
     pub(super) fn run(&mut self, request: &Request) -> Done {
-        let (index, time) = self.table.applied();
+        let index = self.0.table.applied().0;
         match request {
             Request::Entry(entry) => self.apply(entry, Sequence::ZERO),
             Request::Command(session, body) => {
-                let sequence = self.table.session(*session).expect("an open session").last_sequence.next();
-                let header = CommandHeader {
-                    session: *session,
-                    sequence,
-                    lowest_unanswered: sequence,
-                    acknowledged_event: Index::ZERO,
-                };
-                self.apply(&SessionEntry::Command(header, body.clone()), sequence)
+                let sequence = self.0.table.session(*session).expect("an open session").last_sequence.next();
+                self.apply(&command_entry(*session, sequence, body.clone()), sequence)
             }
             Request::Query(session, body) => {
-                let cx = QueryContext { index, time, session: *session, levels: self.table.levels() };
                 let begin = Instant::now();
-                let reply = self.registry.query(&cx, body);
+                let reply = self.0.query(*session, body);
                 let took = begin.elapsed();
                 Done { index, sequence: Sequence::ZERO, result_bytes: reply.len(), reply, took }
             }
@@ -121,14 +113,12 @@ impl Stage {
     }
 
     fn apply(&mut self, entry: &SessionEntry, sequence: Sequence) -> Done {
-        let before = self.table.applied().0;
+        let before = self.0.table.applied().0;
         let index = before.next();
-        let id = EntryId { term: Term(1), index };
-        // The time stands still, so that no timer fires inside a measurement.
-        let entry = Entry { id, time: ClusterTime(1_000), kind: EntryKind::Session, payload: entry.encode() };
+        let entry = self.0.next_entry(entry);
         let begin = Instant::now();
-        let effects = self.table.apply(&entry, &mut self.registry);
-        let garbage = self.registry.after_entry(Duration::ZERO);
+        let effects = self.0.table.apply(&entry, &mut self.0.registry);
+        let garbage = self.0.registry.after_entry(Duration::ZERO);
         let took = begin.elapsed();
         // A server frees that on another thread.
         drop(garbage);
