@@ -12,7 +12,6 @@ use tokio::time::sleep;
 
 use crate::peers::cluster::Cluster;
 pub(crate) use connection::Connection;
-pub(crate) use rates::base64;
 
 const MEMBERS: usize = 3;
 /// Longest wait for the first leader.

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use harness::task::Result;
 use tokio::sync::Mutex;
 
@@ -64,7 +65,8 @@ impl Exchange {
         let new =
             |method, target: &str, body, expected| Exchange { method, target: target.into(), body, expected };
         if kind == Kind::Etcd {
-            let (key, value) = (base64(&key), format!(r#""value":"{}""#, base64(&value)));
+            let (key, value) =
+                (BASE64_STANDARD.encode(&key), format!(r#""value":"{}""#, BASE64_STANDARD.encode(&value)));
             let put = format!(r#"{{"key":"{key}",{value}}}"#);
             let write = new("POST", "/v3/kv/put", put, r#""revision":"#.into());
             return (write, new("POST", "/v3/kv/range", format!(r#"{{"key":"{key}"}}"#), value));
@@ -152,22 +154,4 @@ async fn etcd_leads(address: &str) -> Result<bool> {
     let status = connection.call("POST", "/v3/maintenance/status", "{}").await?;
     let id = |name: &str| status.split_once(&format!(r#""{name}":""#))?.1.split('"').next();
     Ok(id("leader").is_some() && id("leader") == id("member_id"))
-}
-
-/// etcd's gateway takes keys and values in this encoding.
-pub(crate) fn base64(text: &str) -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let group = |bytes: &[u8]| {
-        let bits = (0..3).fold(0, |bits, at| bits << 8 | usize::from(bytes.get(at).copied().unwrap_or(0)));
-        [0, 1, 2, 3].map(|at| if at > bytes.len() { '=' } else { DIGITS[bits >> (18 - 6 * at) & 63].into() })
-    };
-    text.as_bytes().chunks(3).flat_map(group).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn base64_pads_its_last_group() {
-        assert_eq!(["f", "fo", "foobar"].map(super::base64), ["Zg==", "Zm8=", "Zm9vYmFy"]);
-    }
 }

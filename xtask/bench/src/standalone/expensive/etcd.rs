@@ -3,10 +3,11 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD as BASE64, Engine as _};
 use harness::task::Result;
 use tokio::time::sleep;
 
-use crate::peers::http::{Connection, base64};
+use crate::peers::http::Connection;
 
 /// Maximum number of keys of a range that a write may look at.
 const RANGE_KEYS: usize = 25_000;
@@ -17,7 +18,11 @@ const RENEWAL: Duration = Duration::from_secs(1);
 
 /// Returns the fields that select all keys of a folder.
 fn range(folder: &str) -> String {
-    format!(r#""key":"{}","range_end":"{}""#, base64(&format!("{folder}/")), base64(&format!("{folder}0")))
+    format!(
+        r#""key":"{}","range_end":"{}""#,
+        BASE64.encode(format!("{folder}/")),
+        BASE64.encode(format!("{folder}0"))
+    )
 }
 
 async fn call(gateway: &str, method: &str, request: &str) -> Result<String> {
@@ -26,7 +31,7 @@ async fn call(gateway: &str, method: &str, request: &str) -> Result<String> {
 
 /// Gives a folder as many keys as one deletion may remove.
 pub(super) async fn fill(gateway: &str, folder: &str) -> Result<()> {
-    let put = |key| format!(r#"{{"request_put":{{"key":"{}"}}}}"#, base64(&format!("{folder}/{key}")));
+    let put = |key| format!(r#"{{"request_put":{{"key":"{}"}}}}"#, BASE64.encode(format!("{folder}/{key}")));
     let mut connection = Connection::open(gateway).await?;
     for first in (0..RANGE_KEYS).step_by(BATCH) {
         let puts = Vec::from_iter((first..first + BATCH).map(put)).join(",");
