@@ -1,6 +1,8 @@
 //! A `tracing` subscriber that records the events of all simulated processes in the timeline.
 //!
 //! The simulator also tracks the leader, the voters and the open sessions by watching Atomix's own events.
+//!
+//! If you reword one of the log messages that this module matches on, you must update it here too.
 
 use std::fmt::{self, Write};
 

@@ -4,6 +4,16 @@
 //! `cargo xtask campaign` makes an optimized build and sets `TEST_SIZE=full`, so each loop runs all of them.
 //! A test states its full size, and this crate derives the small one. Property tests instead use the
 //! `PROPTEST_CASES` variable, which is set in `.cargo/config.toml`.
+//!
+//! When you write such a test:
+//!
+//! - State the full size, as in `for seed in test_sizes::seeds(0..200)`.
+//! - Aim for about two seconds of CPU time at the small size. If one seed takes longer, shorten it with
+//!   `per_seed`. To test a configurable limit, lower the limit.
+//! - Assert that a rare situation occurred only if `is_full` returns `true`, or use a seed that is known to
+//!   reach it. You must find a new seed if you change how the simulator generates faults.
+//! - If the seed selects a variant of the scenario, list one seed for each variant, as the test
+//!   applications do with `simulate_known`.
 
 use std::env;
 use std::ops::Range;

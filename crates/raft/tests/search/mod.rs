@@ -1,7 +1,22 @@
 //! A bounded exhaustive search for schedules that break consensus.
 //!
-//! Each test starts from a prepared situation and runs every execution that deviates from the normal schedule in
-//! only a few places. `docs/internals/raft-search.md` describes the deviations, the checks and the bounds.
+//! Each test starts from a prepared situation and runs every execution that deviates from the normal schedule
+//! in only a few places. In the normal schedule, messages arrive in a fixed order, then pending writes
+//! complete, and time passes only when nothing else is left to do. After every step, the checker of this
+//! crate's other tests examines elections, logs, commits, reads and membership.
+//!
+//! To add a situation, define it in `situations` and add a test below.
+//!
+//! The search has these gaps:
+//!
+//! - It runs only this crate, on in-memory storage that never fills up or fails.
+//! - Election timeouts come from one fixed seed, and the other servers always notice a crash.
+//! - Messages on a connection stay in order, except that a duplicate may overtake others.
+//! - Nothing deviates while the cluster recovers, and progress is checked only then. The search therefore
+//!   misses the planted bugs that stall a cluster only during a fault: `hung_disk_keeps_leading`,
+//!   `slow_leader_gives_up`, `late_votes_ignored` and `no_pre_vote_or_check_quorum`.
+//! - It doesn't compare cluster time with real time, check the sizes of messages, or compare runs. It
+//!   therefore misses `clock_of_deposed_leader`, `append_fills_whole_window` and `followers_in_hash_order`.
 
 mod deviation;
 mod execution;

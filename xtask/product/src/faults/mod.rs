@@ -1,5 +1,9 @@
 //! Tests real servers on real disks under power cuts, failing and full disks, flipped bits, and kills just
 //! before a system call. Each public module implements one task.
+//!
+//! To detect lost data, clients write increasing numbers to their keys. Afterward, each key must hold a
+//! number that was sent, that is at least as high as the last acknowledged one, and whose write wasn't
+//! reported as *not done*.
 
 mod disk;
 pub(crate) mod flips;

@@ -1,5 +1,18 @@
 //! Loads the mutants from `xtask/mutants`. Each one is a patch whose header describes the bug and what must
 //! catch it.
+//!
+//! An empty line ends the header. It needs a `seeds:`, `directed:` or `test:` line, and if it has two of
+//! them, both must catch the bug.
+//!
+//! | Line | Meaning |
+//! |---|---|
+//! | `rule:` | The protocol rules that the bug breaks. Optional if `docs/internals/raft-rules.md` lists the bug. |
+//! | `bug:` | A description of the bug. |
+//! | `seeds:` | The profile, `core` or `full`, that must catch the bug within its first 2,000 seeds. |
+//! | `directed:` | One of the `SCENARIOS`, which must catch the bug. |
+//! | `checkers:` | The invariants that count as catching the bug. Required with `seeds:` or `directed:`. |
+//! | `test:` | The crate, target and name of a test that must fail. It can't be combined with `directed:`. |
+//! | `fails:` | Text that must appear in that test's own failure message. Required with `test:`. |
 
 use std::path::Path;
 use std::process::Command;

@@ -7,6 +7,20 @@
 //! for things that only they can observe.
 //!
 //! A *visitor* is an extra client that a check starts after the faults, to see whether the cluster serves it.
+//!
+//! To add a checker, add its invariant to `invariant.rs`, and state the condition with `check!` in a module
+//! of the same name. Checkers run after every step, so examine only what that step changed. If the checker
+//! examines servers, call it from `checkers.rs`. Finally, plant a bug that it catches.
+//!
+//! The checks have these gaps:
+//!
+//! - They don't know which server sent a response. Once a run has included an older server, they accept from
+//!   any server that a query isn't supported.
+//! - They don't look for leftover files or for disk usage that grows forever. The tests of
+//!   `atomix-storage-file` check for leftover files.
+//! - The crowd's reconnect storms are too short to test the 60-second limit on postponing expiry.
+//! - The `core` profile doesn't test automatic recovery. A server that reads corrupt data stops, and the
+//!   operator replaces a wiped one.
 
 #[macro_use]
 mod failure;

@@ -10,6 +10,16 @@
 //! Each class generates its individual faults from a separate random stream, and each fault has its own seed.
 //! Removing a fault or adding a class therefore doesn't change the rest of the plan, which `shrink` relies
 //! on.
+//!
+//! To add a fault, add its class to `class`, define it in `fault`, generate it in `draw`, and describe it in
+//! `trace/fault_wording.rs`. Implement it in `injection`, using only the fault's own random generator. Count
+//! it as having occurred only if it had an effect, because a batch relies on that count to notice faults that
+//! it never tested.
+//!
+//! Some losses are never simulated, because no server could detect them. Examples are the loss of the `mark`
+//! file after a full disk kept a server from recording corruption, and the corruption of both copies of the
+//! manifest with no restart in between. A starting server also never encounters an unreadable sector, because
+//! the simulator replaces such sectors with random bytes first.
 
 mod class;
 mod draw;

@@ -1,5 +1,6 @@
-//! The time limits for the liveness checks, which depend on the run's settings. `docs/internals/testing.md`
-//! explains them.
+//! The time limits for the liveness checks, which depend on the run's settings.
+//!
+//! The limits are mostly slack, so they detect a cluster that is stuck rather than one that is slow.
 
 use atomix_raft::Raft;
 use atomix_storage_file::Disk;

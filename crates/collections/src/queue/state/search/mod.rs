@@ -3,6 +3,10 @@
 //!
 //! `world` defines the steps that workers can take, and `promises` defines the properties that must hold. Run
 //! the tests with `--nocapture` to see how many states each search covered.
+//!
+//! The search doesn't cover retry backoff, delays, priorities, keys, rate limits, pausing, leader changes or
+//! snapshots. It doesn't report a deadlock in which handlers occupy every worker while they wait for each
+//! other, because that is a bug in the application.
 
 mod promises;
 mod world;

@@ -12,6 +12,8 @@
 //!
 //! The state remembers the exact times of recent joins and exits, so different histories almost never lead to
 //! the same state. The search therefore doesn't try to recognize states that it has already seen.
+//!
+//! The search doesn't cover failing handlers, changes to the set of shards, slow handoffs or test moves.
 
 mod comparison;
 mod fleet;

@@ -3,6 +3,11 @@
 //! `clusters` lists the clusters, `walk` follows the policy from every assignment of roles, and `properties` says what
 //! must hold. Checking every condition in every zone would take hours for four members, so each test below gives up a
 //! different dimension. Add `--nocapture` to see how many views a test covered.
+//!
+//! No time passes during a search, so it misses cycles that depend on a timeout or on a change in a member's
+//! condition. It doesn't cover a server that is waiting for space in the member list. Nor does it check
+//! whether a stopping member waits longer than necessary while another member is new or catching up, or while
+//! one of too many voters is unresponsive.
 
 mod clusters;
 mod properties;
