@@ -2,6 +2,10 @@
 //!
 //! The snapshot is decoded as it is read, and only the newest log entries are kept in memory. Starting a
 //! server therefore needs little more memory than the state itself.
+//!
+//! The exception is a log in which a leader once overwrote entries. A truncation record comes after the
+//! entries that it removes, so the storage keeps all entries above the lowest truncation in memory until it
+//! has read the whole log.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

@@ -1,5 +1,8 @@
 //! Worker threads, which run blocking jobs for the event loop. The `Host` starts the threads, so a simulator
 //! can run the same jobs without real ones.
+//!
+//! Jobs arrive through a crossbeam channel. Results return through a tokio channel, because the event loop
+//! has to await them.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

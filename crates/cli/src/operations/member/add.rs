@@ -2,6 +2,10 @@
 //!
 //! A future voter first joins as a learner, and is promoted once it has caught up. A *predecessor* is an
 //! older member at the same address as the new server, and is removed automatically.
+//!
+//! The cluster doesn't record that a learner is meant to become a voter, because older servers couldn't read
+//! such a configuration. If the command is interrupted, the operator must run it again, and it continues from
+//! the current members.
 
 use atomix::admin::{Change, ChangeRefused, Configuration, NewMember, members_at};
 use atomix::{Index, Member, MemberKind, ServerId, Status};
