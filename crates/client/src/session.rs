@@ -32,6 +32,7 @@ pub(crate) struct RunningSession {
     /// See [`ClientOptions::flush_on_drop`](crate::ClientOptions::flush_on_drop).
     pub(crate) flush_on_drop: bool,
     pub(crate) embedded_kinds: Arc<[String]>,
+    pub(crate) is_internal: bool,
 }
 
 impl RunningSession {
@@ -87,6 +88,10 @@ impl Session for RunningSession {
 
     fn embeds_kind(&self, kind: &str) -> bool {
         self.embedded_kinds.iter().any(|embedded| embedded == kind)
+    }
+
+    fn is_internal(&self) -> bool {
+        self.is_internal
     }
 
     fn submit_detached(&self, command: Bytes) {

@@ -175,7 +175,7 @@ features! {
     /// has the same idempotency key.
     AlreadyHeld: "(0.2.0 already held)", V0_2_0, Registry;
     /// A task's last attempt waits with a backoff, and never for a worker that is stopping. A rerun keeps the
-    /// earlier due time and the higher priority.
+    /// earlier due time and the higher priority. A worker is told how long its task waited.
     TaskControl: "(0.2.0 task control)", V0_2_0, Registry;
     /// Shards are assigned by rules that bound piles, starvation and the damage of a crash loop.
     ShardBounds: "(0.2.0 shard bounds)", V0_2_0, Registry;

@@ -1,6 +1,7 @@
 //! Formatting of untrusted strings for use in errors, logs and lists.
 
 use alloc::collections::VecDeque;
+use alloc::format;
 use alloc::string::String;
 use core::fmt::{self, Display, Write};
 
@@ -64,6 +65,23 @@ pub fn escape_controls(text: &str, kept: &[char]) -> String {
         }
     }
     out
+}
+
+/// Returns the value of a metric's label that is unique to `path` and contains no control characters.
+///
+/// If the path contains control characters, they are escaped and the value is quoted. The result can't
+/// collide with another path, because no path starts with a quote.
+#[must_use]
+pub fn label_value(path: &str) -> String {
+    let doubled = |text: &str| text.replace('\\', r"\\");
+    let shown = if path.contains(char::is_control) {
+        format!("'{}'", escape_controls(&doubled(path), &[]))
+    } else {
+        path.into()
+    };
+    // The Prometheus exporter treats a backslash as the start of an escape sequence. Without doubling, it
+    // would render `\` and `\\` the same way.
+    doubled(&shown)
 }
 
 /// Quotes a string if necessary so that a shell treats it as one word. Use this when a message suggests a

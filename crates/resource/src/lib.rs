@@ -204,6 +204,8 @@ pub use crate::client::configuration::{open_checked, open_configured};
 pub use crate::client::generated;
 pub use crate::client::handle::{Handle, ResourceHandle, open};
 pub use crate::client::joinable::Joinable;
+#[doc(hidden)]
+pub use crate::client::meters::is_metered;
 pub use crate::client::opening::Opening;
 pub use crate::client::per_session::{PerSession, keep_trying};
 #[doc(hidden)]

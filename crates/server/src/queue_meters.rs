@@ -12,7 +12,8 @@ use atomix_session::{QueueGauges, QueuePage};
 use metrics::Label;
 
 use crate::meters::{MAX_PATHS, path_label};
-use crate::queue_series::{QueueExport, QueueSeries};
+use crate::queue_counts::QueueCounts;
+use crate::queue_series::{QueueExport, QueueSeries, sum_of};
 
 /// The `path` label for the combined gauges of all queues that don't have their own time series. It isn't a
 /// valid path, so it can't clash with a real queue.
@@ -24,6 +25,17 @@ const MAX_RECORDED_PATHS: usize = 10 * MAX_PATHS;
 
 /// The minimum interval between reading two pages of queues.
 const INTERVAL: Duration = Duration::from_millis(250);
+
+/// How far a server is with its start. The counters leave out the log entries that it applies while it starts,
+/// because every restart would otherwise look like a burst of work.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// The server is replaying its log, or catching up with the leader.
+    Replaying,
+    /// The server has caught up, and the current scan notes the counts to start from.
+    Baseline,
+    Counting,
+}
 
 /// Scans all queues repeatedly, one page at a time.
 pub(crate) struct QueueMeters {
@@ -46,6 +58,8 @@ pub(crate) struct QueueMeters {
     sum: Option<QueueGauges>,
     /// The cluster time of the last applied entry, and the local time at which this module first saw it.
     applied: (ClusterTime, LocalTime),
+    stage: Stage,
+    counts: QueueCounts,
 }
 
 impl QueueMeters {
@@ -61,6 +75,8 @@ impl QueueMeters {
             found: BTreeSet::new(),
             sum: None,
             applied: (ClusterTime::ZERO, LocalTime::ZERO),
+            stage: Stage::Replaying,
+            counts: QueueCounts::default(),
         }
     }
 
@@ -69,7 +85,9 @@ impl QueueMeters {
         if applied != self.applied.0 {
             self.applied = (applied, now);
         }
-        if now < self.next_page_at {
+        if self.stage == Stage::Replaying && engine.status(now).is_serving() {
+            self.begin_baseline();
+        } else if now < self.next_page_at {
             return;
         }
         self.next_page_at = now + INTERVAL;
@@ -78,10 +96,19 @@ impl QueueMeters {
         self.take(sizes.queues(&self.after, applied.plus(now.since(self.applied.1))));
     }
 
-    fn take(&mut self, page: QueuePage) {
-        for (path, queue) in page.queues {
+    /// Restarts the scan from the first queue.
+    fn begin_baseline(&mut self) {
+        (self.stage, self.after, self.sum) = (Stage::Baseline, "".into(), None);
+    }
+
+    fn take(&mut self, mut page: QueuePage) {
+        self.counts.keep_increases(&self.after, &mut page);
+        for (path, mut queue) in page.queues {
+            if self.stage != Stage::Counting {
+                queue.counts = [0; 3];
+            }
             if let Some(series) = self.series.get(&path) {
-                series.set(&queue);
+                series.update(&queue);
             } else if self.reserve_label(&path) {
                 self.series.insert(path.clone(), self.new_series(&path, &queue));
             } else {
@@ -90,6 +117,7 @@ impl QueueMeters {
                 sum.longest_wait = sum.longest_wait.max(queue.longest_wait);
                 sum.running += queue.running;
                 sum.dead += queue.dead;
+                sum.counts = sum_of(sum.counts, queue.counts);
                 continue;
             }
             self.found.insert(path);
@@ -119,8 +147,11 @@ impl QueueMeters {
     /// their place in the next scan.
     fn finish_scan(&mut self) {
         match (&self.others, self.sum.take()) {
-            (Some(others), sum) => others.set(&sum.unwrap_or_default()),
+            (Some(others), sum) => others.update(&sum.unwrap_or_default()),
             (None, sum) => self.others = sum.map(|sum| self.new_series(OTHERS, &sum)),
+        }
+        if self.stage == Stage::Baseline {
+            self.stage = Stage::Counting;
         }
         let found = mem::take(&mut self.found);
         self.series.retain(|path, _| found.contains(path));
@@ -168,6 +199,28 @@ mod tests {
             assert_eq!(scan(&mut meters, 60..200), Vec::from_iter(60..150));
             assert_eq!(scan(&mut meters, 60..200), Vec::from_iter(60..160));
         }
+    }
+
+    /// Scans queues that have all completed this many tasks, and returns the counters of `/0` and `others`.
+    fn completed(meters: &mut QueueMeters, count: u64) -> [u64; 2] {
+        let queue = QueueGauges { counts: [count, 0, 0], ..QueueGauges::default() };
+        let paths = BTreeSet::from_iter((0..MAX_PATHS + 2).map(|it| Arc::from(format!("/{it}"))));
+        meters.take(QueuePage { queues: paths.into_iter().map(|path| (path, queue)).collect(), next: None });
+        [&meters.series["/0"], meters.others.as_ref().unwrap()].map(|series| match series {
+            QueueSeries::Exported(exported) => exported.latest.lock().unwrap().counts[0],
+            QueueSeries::Recorded(_) => panic!("the export is enabled"),
+        })
+    }
+
+    #[test]
+    fn counters_leave_out_the_replayed_log_and_never_decrease() {
+        let mut meters = meters(true);
+        assert_eq!(completed(&mut meters, 40), [0, 0]);
+        meters.begin_baseline();
+        assert_eq!(completed(&mut meters, 50), [0, 0]);
+        assert_eq!(completed(&mut meters, 53), [3, 6]);
+        assert_eq!(completed(&mut meters, 53), [3, 6]);
+        assert_eq!(completed(&mut meters, 1), [4, 8], "the server has installed a snapshot");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Stores the gauges of task queues.
+//! Stores the gauges and counters of task queues.
 //!
 //! The `metrics` crate has no way to remove a series, but applications create and delete queues all the time.
 //! When Atomix serves `/metrics` itself, it therefore keeps these gauges out of the process's recorder and adds
@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use atomix_session::QueueGauges;
-use metrics::{Gauge, Label, Recorder};
+use metrics::{Counter, Gauge, Label, Recorder};
 
 type Reading = fn(&QueueGauges) -> f64;
 
@@ -32,6 +32,13 @@ const GAUGES: [(&str, &str, Reading); 4] = [
     ),
 ];
 
+/// The counters, in the order of [`QueueGauges::counts`].
+const COUNTERS: [(&str, &str); 3] = [
+    ("atomix_queue_completed_tasks_total", "Tasks that workers completed."),
+    ("atomix_queue_failed_attempts_total", "Attempts that failed, timed out or ended in a crash."),
+    ("atomix_queue_dead_lettered_tasks_total", "Tasks that became dead."),
+];
+
 /// Holds the gauges of the task queues that currently exist, so that an exporter can collect them on every
 /// scrape.
 #[derive(Debug, Default)]
@@ -43,7 +50,7 @@ pub struct QueueExport {
 #[derive(Debug)]
 pub(crate) struct Exported {
     labels: Vec<Label>,
-    latest: Mutex<QueueGauges>,
+    pub(crate) latest: Mutex<QueueGauges>,
 }
 
 impl QueueExport {
@@ -70,7 +77,7 @@ impl QueueExport {
         metrics::with_local_recorder(recorder, || {
             for queue in queues {
                 let latest = *lock(&queue.latest);
-                set(&register(&queue.labels), &latest);
+                Handles::register(&queue.labels).update(&latest);
             }
         });
     }
@@ -80,15 +87,15 @@ impl QueueExport {
 /// If they are in the application's recorder instead, it sets them to zero.
 pub(crate) enum QueueSeries {
     Exported(Arc<Exported>),
-    Recorded([Gauge; 4]),
+    Recorded(Handles),
 }
 
 impl QueueSeries {
     pub(crate) fn new(export: &QueueExport, labels: Vec<Label>, queue: &QueueGauges) -> Self {
         if !export.is_enabled() {
-            let gauges = register(&labels);
-            set(&gauges, queue);
-            return QueueSeries::Recorded(gauges);
+            let handles = Handles::register(&labels);
+            handles.update(queue);
+            return QueueSeries::Recorded(handles);
         }
         let exported = Arc::new(Exported { labels, latest: Mutex::new(*queue) });
         let mut queues = lock(&export.queues);
@@ -97,31 +104,55 @@ impl QueueSeries {
         QueueSeries::Exported(exported)
     }
 
-    pub(crate) fn set(&self, queue: &QueueGauges) {
+    /// Sets the gauges, and adds `queue.counts` to the counters.
+    pub(crate) fn update(&self, queue: &QueueGauges) {
         match self {
-            QueueSeries::Exported(exported) => *lock(&exported.latest) = *queue,
-            QueueSeries::Recorded(gauges) => set(gauges, queue),
+            QueueSeries::Exported(exported) => {
+                let mut latest = lock(&exported.latest);
+                *latest = QueueGauges { counts: sum_of(latest.counts, queue.counts), ..*queue };
+            }
+            QueueSeries::Recorded(handles) => handles.update(queue),
         }
     }
 }
 
 impl Drop for QueueSeries {
     fn drop(&mut self) {
-        self.set(&QueueGauges::default());
+        self.update(&QueueGauges::default());
     }
 }
 
-fn register(labels: &[Label]) -> [Gauge; 4] {
-    GAUGES.map(|(name, help, _)| {
-        metrics::describe_gauge!(name, help);
-        metrics::gauge!(name, labels.to_vec())
-    })
+/// One queue's series in a recorder.
+pub(crate) struct Handles {
+    gauges: [Gauge; 4],
+    counters: [Counter; 3],
 }
 
-fn set(gauges: &[Gauge; 4], queue: &QueueGauges) {
-    for (gauge, (_, _, read)) in gauges.iter().zip(GAUGES) {
-        gauge.set(read(queue));
+impl Handles {
+    fn register(labels: &[Label]) -> Self {
+        let gauges = GAUGES.map(|(name, help, _)| {
+            metrics::describe_gauge!(name, help);
+            metrics::gauge!(name, labels.to_vec())
+        });
+        let counters = COUNTERS.map(|(name, help)| {
+            metrics::describe_counter!(name, help);
+            metrics::counter!(name, labels.to_vec())
+        });
+        Handles { gauges, counters }
     }
+
+    fn update(&self, queue: &QueueGauges) {
+        for (gauge, (_, _, read)) in self.gauges.iter().zip(GAUGES) {
+            gauge.set(read(queue));
+        }
+        for (counter, count) in self.counters.iter().zip(queue.counts) {
+            counter.increment(count);
+        }
+    }
+}
+
+pub(crate) fn sum_of(first: [u64; 3], second: [u64; 3]) -> [u64; 3] {
+    std::array::from_fn(|at| first[at] + second[at])
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -49,9 +49,9 @@ enum Outside {
 }
 
 const SESSION: &str = "async-trait bytes imbl postcard rand serde thiserror tokio";
-const RESOURCE: &str = "bytes corosensei crc32c futures-core futures-lite futures-util imbl pin-project-lite postcard rand serde sha2 thiserror tokio";
+const RESOURCE: &str = "bytes corosensei crc32c futures-core futures-lite futures-util imbl metrics pin-project-lite postcard rand serde sha2 thiserror tokio";
 const FAMILY: &str = "futures-core imbl parking_lot postcard serde thiserror tokio";
-const COLLECTIONS: &str = "bytes croner futures-core futures-util imbl jiff pin-project-lite postcard serde sha2 thiserror tokio tracing";
+const COLLECTIONS: &str = "bytes croner futures-core futures-util imbl jiff metrics pin-project-lite postcard serde sha2 thiserror tokio tracing";
 const DRIVER: &str = "async-trait bytes bytesize crc32c crossbeam-channel metrics parking_lot rustix serde thiserror tokio tracing";
 const TLS: &str = "async-trait bytes encoding_rs metrics parking_lot rcgen rustls thiserror time tokio tracing x509-parser yasna";
 const HTTP: &str = "axum base64 bytes futures-util hyper hyper-util jiff metrics parking_lot percent-encoding rustix serde serde_json socket2 strsim thiserror tokio tokio-rustls tower-service tracing utoipa utoipa-axum";

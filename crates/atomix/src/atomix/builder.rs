@@ -303,6 +303,8 @@ impl AtomixBuilder {
     /// locks, and an operator might stop it in order to free one of them. By default, clients created by a
     /// [`Reception`](crate::guests::Reception) don't report any process.
     ///
+    /// The client also stays out of this process's client metrics and task traces.
+    ///
     /// Fields that are empty in `caller` aren't reported. To set the label, use [`AtomixBuilder::label`].
     ///
     /// ```

@@ -23,7 +23,7 @@
 //! so you must make your handlers idempotent.
 //!
 //! Use [`TaskOptions`] to delay, prioritize or deduplicate a task, or to run related tasks in order. Use a
-//! [`Schedule`] to submit tasks at regular times.
+//! [`Schedule`] to submit tasks at regular times. Use [`set_trace_hooks`] to make traces follow tasks.
 //!
 //! ```
 //! # use atomix_collections::{DistributedTaskQueue, register};
@@ -108,6 +108,7 @@ pub use self::handle::schedule::ScheduleError;
 pub use self::handle::schedule::{Missed, Schedule, ScheduleInfo};
 pub use self::handle::taken::Taken;
 pub use self::handle::tasks::{AttemptError, DeadTask, DistributedTaskQueue, TaskInfo, TaskOptions};
+pub use self::handle::traces::set_trace_hooks;
 pub use self::handle::watch::{QueueChange, QueueStream};
 pub use self::handle::within::{QueueWithin, TakenWithin, TaskQueueWithin};
 pub use self::handle::worker::{Attempt, Failure, IntoFailure, TakenTask, Worker};

@@ -157,6 +157,10 @@ pub(super) struct Grant {
     /// Whether this is the last attempt. If the last attempt fails, the task becomes dead.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) is_last_attempt: Option<bool>,
+    /// How long the task had been due when this attempt began, in milliseconds. Only present if you took the
+    /// task with `Prefer: timing`, and the time is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) waited_ms: Option<u64>,
     /// The `Idempotency-Key` of the request that took an item or a task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) idempotency_key: Option<String>,
@@ -184,6 +188,7 @@ impl Grant {
             headers: None,
             attempt: None,
             is_last_attempt: None,
+            waited_ms: None,
             idempotency_key: None,
             data: None,
         }

@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
+use atomix::Index;
 use atomix::queue::Failure;
 use atomix::queue::op::Retry;
+use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
+use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
@@ -60,16 +63,43 @@ struct TaskFailure {
     retry_after_ms: Option<u64>,
 }
 
+/// The optional details that a worker wants with its task (RFC 7240).
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
+struct Preferences {
+    /// Send `timing` to receive `waited_ms`, which costs the cluster one more read.
+    #[param(rename = "Prefer", nullable = false)]
+    prefer: Option<String>,
+}
+
+impl Preferences {
+    fn wants_timing(&self) -> bool {
+        self.prefer.iter().flat_map(|list| list.split(',')).any(|it| it.trim().eq_ignore_ascii_case("timing"))
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Preferences {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self> {
+        let lists = parts.headers.get_all("prefer").iter().filter_map(|list| list.to_str().ok());
+        Ok(Preferences { prefer: lists.map(String::from).reduce(|all, list| all + "," + &list) })
+    }
+}
+
 async fn take(
     request: &SessionRequest,
     path: &str,
     wanted: Wanted,
     wait: Wait,
+    wants_timing: bool,
 ) -> Result<Response, Rejection> {
-    Ok(match request.acquire(path, &wanted, None, wait.wait_ms).await.map_err(Rejection::of_request)? {
-        Some(grant) => Json(grant).into_response(),
-        None => StatusCode::NO_CONTENT.into_response(),
-    })
+    let taken = request.acquire(path, &wanted, None, wait.wait_ms).await.map_err(Rejection::of_request)?;
+    let Some(mut grant) = taken else { return Ok(StatusCode::NO_CONTENT.into_response()) };
+    if wants_timing && let Some(token) = &grant.token {
+        grant.waited_ms = request.waited_ms(path, Index(token.0)).await;
+    }
+    Ok(Json(grant).into_response())
 }
 
 /// Handles a request that completes, fails or releases an item or task.
@@ -99,7 +129,7 @@ async fn take_item(
     Params(wait): Params<Wait>,
     key: TakeKey,
 ) -> Result<Response, Rejection> {
-    take(&request, &path, Wanted::Item { key: key.key }, wait).await
+    take(&request, &path, Wanted::Item { key: key.key }, wait, false).await
 }
 
 /// Marks an item that the session took as done, which removes it from the queue.
@@ -127,8 +157,8 @@ async fn fail_item(
 }
 
 /// Takes the next task that is due.
-#[utoipa::path(post, path = "/v1/tasks/take/{*path}", tag = "tasks", params(At, Wait, SessionHeader, TakeKey),
-    responses(
+#[utoipa::path(post, path = "/v1/tasks/take/{*path}", tag = "tasks",
+    params(At, Wait, SessionHeader, TakeKey, Preferences), responses(
     (status = 200, description = "The task", body = Grant),
     (status = 204, description = "No task became available in time"),
 ))]
@@ -137,8 +167,9 @@ async fn take_task(
     At(path): At,
     Params(wait): Params<Wait>,
     key: TakeKey,
+    preferences: Preferences,
 ) -> Result<Response, Rejection> {
-    take(&request, &path, Wanted::Task { key: key.key }, wait).await
+    take(&request, &path, Wanted::Task { key: key.key }, wait, preferences.wants_timing()).await
 }
 
 /// Marks a task that the session took as done, which removes it from the queue.

@@ -62,6 +62,18 @@ async fn a_take_and_its_result_can_be_repeated() {
 }
 
 #[tokio::test]
+async fn a_worker_can_ask_how_long_its_task_waited() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let tasks: Tasks = atomix.task_queue("/t", QueueSettings::default()).await.unwrap();
+    tasks.submit_all([1, 2]).await.unwrap();
+    let worker = session(&http, LONG).await;
+    assert_eq!(take(&worker.with("prefer", "other"), "a").await.ok().get("waited_ms"), None);
+    let asking = worker.with("prefer", "other, Timing");
+    // The gateway leaves the time out if its read is slow.
+    until(async || take(&asking, "b").await.ok()["waited_ms"].as_u64()).await;
+}
+
+#[tokio::test]
 async fn an_aborted_task_is_lost_and_its_group_continues_after_a_report() {
     let World { http, cluster: _cluster, .. } = World::new(1).await;
     let worker = session(&http, LONG).await;

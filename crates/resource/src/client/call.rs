@@ -15,6 +15,7 @@ use serde::de::DeserializeOwned;
 
 use super::instance::OpenInstance;
 use crate::client::idempotency::Attempt;
+use crate::client::meters::CallTimer;
 use crate::client::own_writes::OwnWrite;
 use crate::encoding::EncodingError;
 use crate::error::ResourceError;
@@ -62,6 +63,7 @@ pub(crate) struct UntypedCall {
     /// If opening the resource was deferred and the call never reached it, the instance also provides the
     /// error to report.
     pub(crate) instance: Option<Arc<OpenInstance>>,
+    pub(crate) timer: CallTimer,
 }
 
 impl<T: DeserializeOwned> Call<T> {
@@ -80,8 +82,10 @@ type Keep<'a> = dyn FnMut(Index, &[u8]) -> Result<(), EncodingError> + 'a;
 impl UntypedCall {
     fn poll(&mut self, cx: &mut Context<'_>, keep: &mut Keep<'_>) -> Poll<Result<(), ResourceError>> {
         let result = ready!(self.poll_reply(cx, keep));
+        let effect = result.as_ref().map_or_else(HasEffect::effect, |()| Effect::Done);
+        self.timer.stop(effect);
         if let Some(write) = self.own_write.take() {
-            write.ended(result.as_ref().map_or_else(HasEffect::effect, |()| Effect::Done));
+            write.ended(effect);
         }
         Poll::Ready(result)
     }

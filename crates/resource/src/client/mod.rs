@@ -17,6 +17,7 @@ pub(crate) mod idempotency;
 pub(crate) mod instance;
 pub(crate) mod joinable;
 pub mod management;
+pub(crate) mod meters;
 pub(crate) mod opening;
 pub(crate) mod own_writes;
 pub(crate) mod per_session;

@@ -93,9 +93,11 @@ async fn the_documents_name_the_metrics_of_a_running_server() {
     let values = recorded.values.borrow();
     let manual = document("../reference/metrics.md");
     let registered: BTreeSet<_> = values.iter().map(|(key, _)| key.name()).collect();
-    // The tests of the command line check the metrics of HTTP.
-    let rows =
-        manual.lines().filter(|line| line.starts_with("| `atomix_") && !line.starts_with("| `atomix_http_"));
+    // The tests of the command line check the metrics of HTTP, and `example-traces` checks those of clients.
+    let rows = manual.lines().filter(|line| {
+        let name = line.strip_prefix("| `atomix_");
+        name.is_some_and(|name| !["http_", "client_", "worker_"].iter().any(|other| name.starts_with(other)))
+    });
     let listed: BTreeSet<_> = rows.filter_map(|row| metrics_in(row).next()).collect();
     let differing: Vec<_> = listed.symmetric_difference(&registered).copied().collect();
     // This server has no TLS, no backup, no other member, no data directory, and a state machine without sizes.
@@ -110,7 +112,10 @@ async fn the_documents_name_the_metrics_of_a_running_server() {
             "atomix_disk_free_bytes",
             "atomix_disk_headroom_bytes",
             "atomix_disk_total_bytes",
+            "atomix_queue_completed_tasks_total",
+            "atomix_queue_dead_lettered_tasks_total",
             "atomix_queue_dead_tasks",
+            "atomix_queue_failed_attempts_total",
             "atomix_queue_oldest_task_seconds",
             "atomix_queue_running_tasks",
             "atomix_queue_waiting_tasks",

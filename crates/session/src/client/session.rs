@@ -148,6 +148,13 @@ pub trait Session: Send + Sync + 'static {
         false
     }
 
+    /// Returns `true` if the client does Atomix's own work, such as a gateway's. Such a client stays out of
+    /// the application's metrics and traces.
+    #[doc(hidden)]
+    fn is_internal(&self) -> bool {
+        false
+    }
+
     /// Returns the [`RecoveringSession`] if this object represents a client's successive sessions, or `None`
     /// if it is a single session.
     fn client(&self) -> Option<Arc<RecoveringSession>> {

@@ -7,6 +7,7 @@ mod capacity;
 pub(super) mod schedule;
 pub(super) mod taken;
 pub(super) mod tasks;
+pub(super) mod traces;
 pub(super) mod watch;
 pub(super) mod within;
 pub(super) mod worker;

@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 
 use super::capacity::{Demand, Oversized};
 use super::tasks::TaskOptions;
+use super::traces::Submission;
 use super::worker::room::note_submission;
 use super::{encoded, read};
 use crate::queue::error::QueueError;
@@ -55,7 +56,7 @@ impl<T: Serialize + DeserializeOwned> QueueWithin<'_, T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        self.enqueue("push", item, TaskOptions::new());
+        self.enqueue("push", item, TaskOptions::new(), None);
         self
     }
 
@@ -78,10 +79,13 @@ impl<T: Serialize + DeserializeOwned> QueueWithin<'_, T> {
         method: &'static str,
         value: &Q,
         options: TaskOptions,
+        submission: Option<Submission>,
     ) -> Deferred<Submitted> {
         let task = encoded::<T, Q>(self.queue, value).and_then(|value| {
             options.for_value(value).map_err(|error| ResourceError::with_effect_of(&error))
         });
+        let submission = submission.filter(Submission::has_headers);
+        let traced = submission.zip(task.as_ref().ok()).map(|(it, task)| it.with_headers(task.clone()));
         if let Ok((task, _)) = &task {
             change_demand(&self.scope, self.queue, |demand| demand.add(task));
             note_submission();
@@ -96,6 +100,9 @@ impl<T: Serialize + DeserializeOwned> QueueWithin<'_, T> {
             Ok(task) => self.scope.explained_effect(method, &Add { tasks: vec![task] }, explain),
             Err(error) => self.scope.fail_effect(method, error),
         };
+        if let Some(task) = traced {
+            self.scope.prefer(&all, &Add { tasks: vec![task] });
+        }
         all.and_then(|mut all| {
             all.pop().ok_or_else(|| EncodingError::new("the reply doesn't contain a task ID"))
         })
@@ -127,7 +134,7 @@ impl<T: Serialize + DeserializeOwned> TaskQueueWithin<'_, T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        self.0.enqueue("submit", task, TaskOptions::new())
+        self.0.enqueue("submit", task, TaskOptions::new(), Some(Submission::start(self.0.queue)))
     }
 
     /// Submits a task with the given options when the transaction commits.
@@ -143,7 +150,7 @@ impl<T: Serialize + DeserializeOwned> TaskQueueWithin<'_, T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        self.0.enqueue("submit_with", task, options)
+        self.0.enqueue("submit_with", task, options, Some(Submission::start(self.0.queue)))
     }
 
     /// Cancels the waiting task with the given ID when the transaction commits. The result is `false` if the

@@ -14,7 +14,7 @@ const BYTES_PER_HEADER: usize = 16;
 /// The options of a task that aren't part of [`NewTask`]: its group, its headers and whether it is a rerun.
 ///
 /// When a task is delivered, its extras are encoded after the [`Ticket`](super::Ticket), where older workers
-/// ignore them.
+/// ignore them. They can be followed by the number of milliseconds for which the task had been due.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Extras {
     /// The name of the task's group, if it has one. The tasks in a group run one at a time.
@@ -34,7 +34,7 @@ impl Extras {
         self.group.as_ref().map_or(0, String::len) + self.header_bytes()
     }
 
-    fn header_bytes(&self) -> usize {
+    pub(in crate::queue) fn header_bytes(&self) -> usize {
         self.headers.iter().map(|(name, value)| name.len() + value.len() + BYTES_PER_HEADER).sum()
     }
 

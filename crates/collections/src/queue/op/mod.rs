@@ -179,6 +179,9 @@ operations! {
         48: Track(task: Index) -> Tracking,
         /// Returns the milliseconds until a [`PauseFor`] ends, or `None` if there is no such pause.
         53: ResumesIn() -> Option<u64>,
+        /// Returns how many milliseconds a task had been due when the attempt with this fencing token began,
+        /// or `None` if that attempt isn't in progress.
+        54: Waited(token: Index) -> Option<u64>,
     }
     close { 17 }
 }

@@ -11,9 +11,10 @@ use atomix_resource::grant::{Refusal, Verdict, Wait};
 use atomix_resource::{Caller, ClusterTime, CommandContext, Context, Feature, Index, limits};
 use serde::{Deserialize, Serialize};
 
+use super::measuring::waited_ms;
 use super::task::Task;
 use super::{BYTES_PER_ENTRY, Queue, decide};
-use crate::queue::op::{Assignment, Given, Item, Reader, Retry, Returned, Ticket};
+use crate::queue::op::{Assignment, Extras, Given, Item, Reader, Retry, Returned, Ticket};
 use crate::queue::settings::Timing;
 
 /// How long to wait before retrying delivery to a request that was skipped. This applies if the request's
@@ -219,9 +220,13 @@ impl Queue {
                 tick,
                 value: item.value,
             };
-            let encoded = match task.extras().filter(|extras| !extras.is_empty()) {
-                Some(extras) => postcard::to_allocvec(&(ticket, extras)),
-                None => postcard::to_allocvec(&ticket),
+            let waited = waited_ms(&task, now).filter(|_| cx.is_on(Feature::TaskControl));
+            let encoded = match (task.extras().filter(|extras| !extras.is_empty()), waited) {
+                (extras, Some(waited)) => {
+                    postcard::to_allocvec(&(ticket, extras.unwrap_or(&Extras::default()), waited))
+                }
+                (Some(extras), None) => postcard::to_allocvec(&(ticket, extras)),
+                (None, None) => postcard::to_allocvec(&ticket),
             };
             item.value = encoded.expect("a ticket can be encoded").into();
         }
@@ -304,6 +309,7 @@ impl Queue {
         let is_interrupted = because == Returned::GivenBack && grant.is_claim();
         let runs_once = self.settings.limits.attempts == Some(1) && cx.is_on(Feature::Evidence);
         let is_free_interruption = is_interrupted && !runs_once && task.interrupt() <= FREE_INTERRUPTIONS;
+        self.tally.failed += u64::from(because != Returned::Cancelled && !is_free_interruption);
         if because == Returned::Cancelled || is_free_interruption {
             // The delivery doesn't count as an attempt, so undo its increment.
             task.item.attempts = task.item.attempts.saturating_sub(1);
@@ -333,6 +339,7 @@ impl Queue {
                 self.note_legacy_failure(cx, owner.session, &task);
             }
             self.note_spent_attempt(cx, owner.session, id, &task);
+            self.tally.failed += 1;
             task.record(cx.time(), Returned::TooSlow, String::new());
             self.retry(cx, id, task, Retry::AfterBackoff);
         }

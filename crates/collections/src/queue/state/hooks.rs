@@ -105,7 +105,8 @@ impl Queue {
 
     pub(super) fn gauges(&self, now: ClusterTime) -> Option<QueueGauges> {
         let [waiting, running, dead] = self.lengths();
-        Some(QueueGauges { waiting, longest_wait: self.waiting.longest_wait(now), running, dead })
+        let counts = [self.tally.completed, self.tally.failed, self.tally.dead_lettered];
+        Some(QueueGauges { waiting, longest_wait: self.waiting.longest_wait(now), running, dead, counts })
     }
 
     pub(super) fn completed_request(command: u16, body: &Bytes) -> Option<Sequence> {

@@ -119,6 +119,7 @@ impl Apply<Done> for Queue {
         }
         let may_unblock = ends_pause || self.waiting.has_last_attempts() || self.blocks_others(id, &task);
         self.remove(cx, id, task, Outcome::Done);
+        self.tally.completed += 1;
         self.serve_after(cx, may_unblock);
         true
     }

@@ -27,6 +27,7 @@ mod items;
 mod keys;
 mod last_attempts;
 mod legacy;
+mod measuring;
 mod outcomes;
 mod pacing;
 mod participants;
@@ -57,6 +58,7 @@ use self::groups::Groups;
 use self::health::Health;
 use self::import::Origins;
 use self::keys::TaskKeys;
+use self::measuring::Tally;
 use self::outcomes::Outcomes;
 use self::pacing::Pacing;
 use self::task::Task;
@@ -124,6 +126,7 @@ pub struct Queue {
     outcomes: Outcomes,
     watchers: Watchers<()>,
     extension: Extension,
+    tally: Tally,
 }
 
 /// The part of the state that only an extended queue has.
@@ -339,6 +342,7 @@ impl Queue {
     fn mark_dead(&mut self, cx: &mut Context<'_>, id: Index, task: Task) {
         self.settle(cx, id, &task, Outcome::Dead);
         self.dead.insert(id, task);
+        self.tally.dead_lettered += 1;
     }
 
     /// Settles a task that the caller permanently removed from the queue, and notifies the watchers.

@@ -174,6 +174,8 @@ impl Apply<Fail> for Queue {
         if self.confirm_abort(cx, owner) {
             return false;
         }
+        // An attempt that exceeded its visibility timeout was already counted as failed.
+        let is_late = self.grants.get(&owner).is_some_and(|grant| !self.in_hand.contains_key(&grant.task));
         let Some((id, mut task)) = self.take_from(cx, owner) else { return false };
         let reason = match retry {
             Retry::AfterBackoff | Retry::After(_) | Retry::Never => Returned::Failed,
@@ -194,6 +196,7 @@ impl Apply<Fail> for Queue {
             Retry::Unreadable(reader) => self.note_presence(cx, owner.session, reader),
             Retry::Never | Retry::Postponed(_) => self.note_presence(cx, owner.session, Reader::ANY),
         }
+        self.tally.failed += u64::from(reason == Returned::Failed && !is_late);
         self.workers.note_activity(cx, owner.session);
         task.record(cx.time(), reason, error);
         self.retry(cx, id, task, retry);

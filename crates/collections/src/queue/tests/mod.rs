@@ -7,6 +7,7 @@ mod extras;
 mod full_queues;
 mod import;
 mod last_attempts;
+mod measuring;
 mod outcomes;
 mod pacing;
 mod rejected;

@@ -213,6 +213,15 @@ impl SessionRequest {
         self.caller.create(path, note).await
     }
 
+    /// Returns how long a task had been due when the attempt with this token began. The caller already holds
+    /// the task, so this method gives up quickly, and never fails.
+    pub(super) async fn waited_ms(&self, path: &str, token: Index) -> Option<u64> {
+        const LIMIT: Duration = Duration::from_millis(250);
+        let ask = |tasks: TaskQueue| async move { Ok(tasks.waited_ms(token).await?) };
+        let asking = async { self.caller.client().await?.find(path, ask).await };
+        timeout(LIMIT, asking).await.ok()?.ok()??
+    }
+
     /// Extends a task's visibility timeout.
     pub(super) async fn extend(&self, path: &str, number: u64, by: Duration) -> Result<Grant> {
         let contact = self.contact().await?;

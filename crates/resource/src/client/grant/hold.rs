@@ -18,6 +18,7 @@ use super::revocations::Revocable;
 use super::running::run_while_valid;
 use crate::client::fencing::Fencing;
 use crate::client::joinable::Joinable;
+use crate::client::meters::{count_loss, is_metered};
 use crate::error::ResourceError;
 use crate::wire::fencing::FencingToken;
 
@@ -159,15 +160,7 @@ impl Hold {
     /// happened.
     #[must_use]
     pub fn loss(&self) -> Option<Loss> {
-        if !self.valid_for().is_zero() {
-            None
-        } else if self.grant.is_revoked_by_operator() {
-            Some(Loss::Revoked)
-        } else if self.grant.is_revoked() {
-            Some(Loss::Withdrawn)
-        } else {
-            Some(self.session().end().map_or(Loss::Lapsed, Loss::SessionEnded))
-        }
+        self.valid_for().is_zero().then(|| self.grant.cause_of_loss())
     }
 
     /// Returns a weak reference to this hold. If the grant is lost, a later request can use the reference to
@@ -228,7 +221,7 @@ impl Grant {
         let valid_until = session.valid_until();
         let left = if void { Duration::ZERO } else { valid_until.since(session.now()) };
         if left.is_zero() {
-            self.end();
+            self.lose();
         }
         left
     }
@@ -249,7 +242,29 @@ impl Grant {
         }
     }
 
+    fn cause_of_loss(&self) -> Loss {
+        if self.is_revoked_by_operator() {
+            Loss::Revoked
+        } else if self.is_revoked() {
+            Loss::Withdrawn
+        } else {
+            self.requests.session().end().map_or(Loss::Lapsed, Loss::SessionEnded)
+        }
+    }
+
+    fn lose(&self) {
+        let session = &**self.requests.session();
+        if !self.over.swap(true, Ordering::AcqRel) && is_metered(session) {
+            count_loss(session, self.cause_of_loss());
+        }
+    }
+
+    /// Ends the grant because the application gives it up.
     fn end(&self) {
+        if is_metered(&**self.requests.session()) {
+            // Count a loss that the application never checked for.
+            self.valid_for();
+        }
         self.over.store(true, Ordering::Release);
     }
 }
@@ -338,7 +353,7 @@ impl WeakHold {
         };
         or(expired, revoked).await;
         if let Some(grant) = self.0.upgrade() {
-            grant.end();
+            grant.lose();
         }
     }
 
@@ -355,6 +370,7 @@ impl Drop for Hold {
     fn drop(&mut self) {
         // Releasing is idempotent (L5), so it is safe to send again if an earlier release wasn't confirmed.
         if self.held {
+            self.grant.end();
             self.grant.requests.leave_detached(self.grant.request);
         }
     }

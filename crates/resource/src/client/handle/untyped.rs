@@ -20,6 +20,7 @@ use crate::client::call::UntypedCall;
 use crate::client::fencing::{FOREIGN_GUARD, Form, is_foreign};
 use crate::client::idempotency::KeyedRequest;
 use crate::client::instance::{InstanceRef, OpenInstance};
+use crate::client::meters::CallTimer;
 use crate::client::own_writes::{Enclosing, OwnWrite, ResourceInSession};
 use crate::encoding::{Encoder, EncodingError};
 use crate::error::ResourceError;
@@ -79,6 +80,7 @@ impl Request<'_> {
             attempt: None,
             own_write: None,
             instance: None,
+            timer: CallTimer::default(),
         }
     }
 }
@@ -362,6 +364,7 @@ impl UntypedHandle {
             operation: request.number,
             attempt: None,
             own_write: None,
+            timer: CallTimer::start(&instance.session, request.kind),
             instance: Some(instance)
                 .filter(|instance| instance.can_be_closed() || instance.deferred.is_some()),
         }

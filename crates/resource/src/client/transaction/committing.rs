@@ -12,6 +12,7 @@ use crate::client::call::own_reply;
 use crate::client::fencing::{FOREIGN_GUARD, is_foreign};
 use crate::client::handle::delivered;
 use crate::client::idempotency::Attempt;
+use crate::client::meters::CallTimer;
 use crate::error::ResourceError;
 use crate::wire::transaction::{
     Cause, Commit, Condition, Effect, EncodedOperation, Expectation, Failure, Reading, entry_in,
@@ -20,6 +21,11 @@ use crate::wire::transaction::{
 /// The maximum number of times to resubmit a commit that failed only because a stored value was encoded
 /// differently from the expected one. See `Draft::accept_equal_value`.
 const MAX_COMPARISONS: usize = 64;
+
+/// Upper bounds on what is added to a commit when it is submitted: an instance ID for each part, and an
+/// envelope with a path and an idempotency key.
+const INSTANCE_BYTES: usize = 10;
+const ENVELOPE_BYTES: usize = 8 << 10;
 
 /// A request that is in flight. The `Attempt` is set if the request has an idempotency key.
 type Submitted = (Completion, Option<Attempt>);
@@ -64,11 +70,15 @@ impl Draft {
             expectation: draft.expectation.clone(),
             wants_reply: draft.result.strong_count() > 0,
         };
-        let request = if self.effects.is_empty() {
-            Request::Reading(Reading { conditions, reads: Vec::new() })
-        } else {
-            Request::Commit(Commit { conditions, effects: self.effects.iter().map(effect).collect() })
-        };
+        let request =
+            if self.effects.is_empty() {
+                Request::Reading(Reading { conditions, reads: Vec::new() })
+            } else {
+                Request::Commit(self.with_preferred(Commit {
+                    conditions,
+                    effects: self.effects.iter().map(effect).collect(),
+                }))
+            };
         let attempt = self.keyed.as_ref().filter(|_| !self.effects.is_empty()).map(|keyed| keyed.attempt());
         let completion = match &attempt {
             Some(attempt) => self.targets.submit_keyed(request, attempt),
@@ -78,10 +88,30 @@ impl Draft {
         Ok(Some((completion, attempt)))
     }
 
+    /// Returns `commit` with the preferred forms of its writes, unless they could make it too large.
+    fn with_preferred(&self, commit: Commit) -> Commit {
+        if self.effects.iter().all(|effect| effect.preferred.is_none()) {
+            return commit;
+        }
+        let mut larger = commit.clone();
+        for (effect, draft) in larger.effects.iter_mut().zip(&self.effects) {
+            if let Some(preferred) = &draft.preferred {
+                effect.call = preferred.clone();
+            }
+        }
+        let parts = commit.conditions.len() + commit.effects.len();
+        let bytes = larger.encode("").len() + parts * INSTANCE_BYTES + ENVELOPE_BYTES;
+        let fits = self.targets.session().is_some_and(|session| bytes <= session.command_bytes());
+        if fits { larger } else { commit }
+    }
+
     /// Waits for the outcome of [`Draft::submit`].
     pub(super) async fn finish(&mut self, submitted: Option<Submitted>) -> Result<Index, TransactionError> {
+        let session = submitted.as_ref().and_then(|_| self.targets.session());
+        let mut timer = session.map(|session| CallTimer::start(&session, "transaction")).unwrap_or_default();
         let result = self.await_decision(submitted).await;
         let effect = result.as_ref().map_or_else(HasEffect::effect, |_| atomix_protocol::Effect::Done);
+        timer.stop(effect);
         self.nesting.writes.iter().for_each(|write| write.ended(effect));
         result
     }

@@ -47,6 +47,8 @@ pub(super) struct DraftCondition {
 pub(super) struct DraftEffect {
     pub(super) part: Part,
     pub(super) call: EncodedOperation,
+    /// A larger form of `call`, which is sent instead if the commit has enough space.
+    pub(super) preferred: Option<EncodedOperation>,
     pub(super) expectation: Expectation,
     pub(super) encoding: Encoding,
     pub(super) explain: Explain,

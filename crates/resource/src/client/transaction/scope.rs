@@ -466,6 +466,20 @@ impl<R: Resource> Scope<'_, R> {
         draft.changes.entry(self.target.path.clone()).or_default().diagnose = Some(Box::new(diagnose));
     }
 
+    /// Offers a form of the write that returned `result` that carries optional data, such as a trace context.
+    /// The commit uses these forms unless they would make it too large. Both forms must have the same reply.
+    #[doc(hidden)]
+    pub fn prefer<T, O: Operation>(&self, result: &Deferred<T>, command: &O) {
+        let (number, Ok(body)) = self.encode(command) else { return };
+        let mut draft = self.transaction.draft.lock();
+        let slot = Arc::downgrade(&result.slot);
+        if let Some(effect) = draft.effects.iter_mut().rfind(|effect| effect.result.ptr_eq(&slot)) {
+            let mut preferred = effect.call.clone();
+            (preferred.operation.number, preferred.body) = (number, body);
+            effect.preferred = Some(preferred);
+        }
+    }
+
     /// Makes the commit wait until all live clients have received the transaction's events.
     ///
     /// See [`Handle::command_delivered`] for details.
@@ -532,6 +546,7 @@ impl<R: Resource> Scope<'_, R> {
             draft.effects.push(DraftEffect {
                 part,
                 call,
+                preferred: None,
                 expectation: Expectation::done(&success),
                 encoding: encoding_of::<R>(),
                 explain,

@@ -418,6 +418,10 @@ impl Session for RecoveringSession {
         self.current().embeds_kind(kind)
     }
 
+    fn is_internal(&self) -> bool {
+        self.current().is_internal()
+    }
+
     fn submit_detached(&self, command: Bytes) {
         self.current().submit_detached(command);
     }

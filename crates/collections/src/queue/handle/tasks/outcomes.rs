@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use atomix_resource::grant::{Denied, Refusal};
 use atomix_resource::{Consistency, Handle, Index, ResourceError};
+use futures_util::future::Either;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{DistributedTaskQueue, FullTask, TaskOptions};
 use crate::queue::error::QueueError;
 use crate::queue::handle::encoded;
+use crate::queue::handle::traces::Submission;
 use crate::queue::handle::worker::rejections::noted;
 use crate::queue::handle::worker::room::with_room;
 use crate::queue::op::{AddTracked, Given, Outcome, Submit, Submitted, Track, Tracking};
@@ -25,7 +27,9 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Submits a task, waits until it is complete, dead or removed, and returns that outcome.
     ///
-    /// If you drop the future, the task remains in the queue.
+    /// If you drop the future, the task remains in the queue. If a [trace hook](crate::queue::set_trace_hooks)
+    /// adds headers to the task, this method waits in the same way as
+    /// [`submit_and_wait_with`](Self::submit_and_wait_with).
     ///
     /// # Errors
     /// This method fails in the same cases as [`DistributedTaskQueue::submit`]. In addition, it returns an
@@ -41,6 +45,13 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
+        let submission = Submission::start(self.handle());
+        // `Submit` can't carry headers.
+        if submission.has_headers() {
+            return Either::Left(Box::pin(
+                self.add_and_wait(submission, self.new_task(task, TaskOptions::new())),
+            ));
+        }
         let requests = self.requests().clone();
         let submitting = encoded::<T, Q>(self.handle(), task).map(|value| {
             let command = Submit { value };
@@ -62,7 +73,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
                 }
             })
         });
-        async move { submitting?.await }
+        Either::Right(submission.end_with(async move { submitting?.await }, |_| None))
     }
 
     /// Submits a task with options, such as a deduplication key or a task group, waits until it is complete,
@@ -95,10 +106,18 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
+        self.add_and_wait(Submission::start(self.handle()), self.new_task(task, options))
+    }
+
+    fn add_and_wait(
+        &self,
+        submission: Submission,
+        task: Result<FullTask, QueueError>,
+    ) -> impl Future<Output = Result<Outcome, QueueError>> + Send + use<T> {
         let queue = self.handle().clone();
-        let adding = self.new_task(task, options).map(|task| add_tracked(&queue, task));
+        let adding = task.map(|task| add_tracked(&queue, submission.with_headers(task)));
         async move {
-            let id = adding?.await?.id;
+            let id = submission.end_with(async move { adding?.await }, |added| Some(added.id)).await?.id;
             outcome_of(&queue, id).await.map_err(|cause| {
                 let reason =
                     format!("task {id} was submitted, but its outcome can't be read, because {cause}");

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use atomix_resource::{Call, Handle, ResourceError, limits};
 use bytes::Bytes;
+use futures_util::TryFutureExt;
+use futures_util::future::Either;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -13,6 +15,7 @@ use super::DistributedTaskQueue;
 use crate::queue::error::QueueError;
 use crate::queue::handle::capacity::{Demand, Oversized};
 use crate::queue::handle::encoded;
+use crate::queue::handle::traces::Submission;
 use crate::queue::handle::worker::rejections::noted;
 use crate::queue::handle::worker::room::with_room;
 use crate::queue::op::{Add, BATCH_TASKS, Enqueue, Extras, NewTask, Rejected, Submitted};
@@ -27,7 +30,7 @@ use crate::queue::state::Queue;
 /// use std::time::Duration;
 /// # use atomix_collections::queue::TaskOptions;
 /// let reminder = TaskOptions::new().delay(Duration::from_secs(3_600)).key("reminder/ada");
-/// let update = TaskOptions::new().group("customer/7").header("traceparent", "00-4bf92f-00f067-01");
+/// let update = TaskOptions::new().group("customer/7").header("locale", "de");
 /// let indexing = TaskOptions::new().key("document/7").rerun();
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -112,7 +115,7 @@ impl TaskOptions {
         TaskOptions { group: Some(group.into()), ..self }
     }
 
-    /// Attaches a header, such as a trace context, to the task. The handler can read it with
+    /// Attaches a header to the task. The handler can read it with
     /// [`Attempt::header`](crate::queue::Attempt::header).
     ///
     /// Setting the same name again replaces the value. The headers of one task are limited to 16 KiB in
@@ -162,7 +165,13 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        self.queue.push(task)
+        let submission = Submission::start(self.handle());
+        // A task without headers can use a smaller command.
+        if submission.has_headers() {
+            Either::Left(Box::pin(self.add(submission, self.new_task(task, TaskOptions::new())).map_ok(drop)))
+        } else {
+            Either::Right(submission.end_with(self.queue.push(task), |()| None))
+        }
     }
 
     /// Submits a task with options, such as a delay, a deduplication key or a task group, and returns its ID.
@@ -198,15 +207,24 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        let task = self.new_task(task, options);
+        self.add(Submission::start(self.handle()), self.new_task(task, options))
+    }
+
+    /// Immediately submits one task.
+    fn add(
+        &self,
+        submission: Submission,
+        task: Result<FullTask, QueueError>,
+    ) -> impl Future<Output = Result<Submitted, QueueError>> + Send + use<T> {
         let enqueuing = task.map(|task| {
-            let batch = Batch::new(vec![task]);
+            let batch = Batch::new(vec![submission.with_headers(task)]);
             with_room(self.handle(), move |queue| {
                 let call = batch.send(queue);
                 async move { call.await?.1.map_err(noted) }
             })
         });
-        async move { Ok(enqueuing?.await?.pop().ok_or(ResourceError::Undecodable)?) }
+        let adding = async move { Ok(enqueuing?.await?.pop().ok_or(ResourceError::Undecodable)?) };
+        submission.end_with(adding, |added: &Submitted| Some(added.id))
     }
 
     /// Submits a batch of tasks, and returns their IDs. The tasks are added in the order in which you pass
@@ -294,8 +312,13 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         let mut demand = Demand::default();
         tasks.iter().flatten().for_each(|(task, _)| demand.add(task));
         let (places, competes) = (demand.task_count(), demand.competes_with_handler(self.handle()));
+        let submission = Submission::start(self.handle());
         let enqueuing = tasks.map(|tasks| {
-            let batches = Vec::from_iter(batches(tasks, max_bytes).into_iter().map(Batch::new));
+            submission.note_batch(tasks.len());
+            // Add the trace's headers only after splitting, so that they can't make a batch lose its atomicity.
+            let mut batches = batches(tasks, max_bytes);
+            batches.iter_mut().for_each(|batch| submission.add_headers(batch));
+            let batches = Vec::from_iter(batches.into_iter().map(Batch::new));
             with_room(self.handle(), move |queue| {
                 let commands = batches.iter().map(|batch| (batch.len(), batch.send(queue))).collect();
                 let queue = queue.clone();
@@ -319,7 +342,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
                 }
             })
         });
-        async move { enqueuing?.await }
+        submission.end_with(async move { enqueuing?.await }, |_| None)
     }
 }
 

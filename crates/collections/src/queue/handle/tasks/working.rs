@@ -3,14 +3,14 @@
 use std::convert::Infallible;
 use std::panic::Location;
 
-use atomix_resource::SessionId;
+use atomix_resource::{Consistency, Index, SessionId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::DistributedTaskQueue;
 use crate::queue::error::QueueError;
 use crate::queue::handle::worker::{self, IntoFailure, Worker};
-use crate::queue::op::{Leave, Stopping};
+use crate::queue::op::{Leave, Stopping, Waited};
 
 /// # Running a worker
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
@@ -67,5 +67,15 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         worker: SessionId,
     ) -> impl Future<Output = Result<(), QueueError>> + Send + use<T> {
         self.handle().command(&Stopping { worker }).reply()
+    }
+
+    /// Returns how many milliseconds a task had been due when the attempt with this fencing token began. The
+    /// HTTP gateway uses this method for its callers.
+    #[doc(hidden)]
+    pub fn waited_ms(
+        &self,
+        token: Index,
+    ) -> impl Future<Output = Result<Option<u64>, QueueError>> + Send + use<T> {
+        self.handle().query(&Waited { token }, Consistency::Linearizable).reply()
     }
 }

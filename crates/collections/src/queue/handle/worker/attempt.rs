@@ -53,6 +53,7 @@ pub(super) struct Inner {
     pub(super) number: u32,
     pub(super) ticket: Ticket,
     pub(super) extras: Extras,
+    pub(super) waited: Option<Duration>,
     /// The worker's shutdown phase, or `None` if the attempt isn't run by a [`Worker`](super::Worker).
     pub(super) phase: Option<watch::Receiver<Phase>>,
     pub(super) completion: Completion,
@@ -133,6 +134,11 @@ impl Attempt {
     #[must_use]
     pub fn tick(&self) -> Option<WallTime> {
         self.0.ticket.tick.map(from_millis)
+    }
+
+    /// Returns how long the task had been due when this attempt began, if the servers reported that.
+    pub(in crate::queue) fn waited(&self) -> Option<Duration> {
+        self.0.waited
     }
 
     /// Extends the [visibility timeout](crate::queue::QueueSettings::patience) so that this attempt keeps its

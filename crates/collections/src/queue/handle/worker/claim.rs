@@ -6,6 +6,7 @@ use std::future::ready;
 use std::panic::{Location, catch_unwind};
 use std::pin::pin;
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 use atomix_resource::encoding::decode_value;
 use atomix_resource::generated::Outline;
@@ -15,11 +16,13 @@ use atomix_resource::{Backoff, Call, LocalTime, ResourceError};
 use futures_util::future::{BoxFuture, Either, select};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
+use tracing::Instrument;
 
 use super::attempt::{Attempt, Inner, Phase};
 use super::calling::unless_panic;
 use super::failure::Failure;
 use super::lost::LostAttempts;
+use super::measuring::{Ending, Measurement};
 use super::rejections::Rejections;
 use super::room::Waiting;
 use super::shortage::Shortage;
@@ -35,6 +38,7 @@ use crate::queue::state::Queue;
 pub(super) struct TaskClaim {
     pub(super) hold: Hold,
     pub(super) attempt: Attempt,
+    pub(super) measurement: Measurement,
     lost: LostAttempts,
     shortage: Shortage,
 }
@@ -77,6 +81,7 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
             };
             let (ticket, tail) =
                 postcard::take_from_bytes(&item.value).map_err(|_| ResourceError::Undecodable)?;
+            let (extras, tail) = postcard::take_from_bytes(tail).unwrap_or_default();
             let present = queue.handle().pinned();
             if !Arc::ptr_eq(present.session(), hold.session()) {
                 return Err(queue.handle().session_ended().into());
@@ -88,13 +93,15 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
                 hold: hold.downgrade(),
                 number: item.attempts,
                 ticket,
-                extras: postcard::from_bytes(tail).unwrap_or_default(),
+                extras,
+                waited: postcard::from_bytes(tail).ok().map(Duration::from_millis),
                 rejections,
                 phase,
                 completion: Completion::default(),
                 spawned: OnceLock::new(),
             };
-            Ok(TaskClaim { hold, attempt: Attempt(Arc::new(inner)), lost, shortage })
+            let attempt = Attempt(Arc::new(inner));
+            Ok(TaskClaim { hold, measurement: Measurement::start(&attempt), attempt, lost, shortage })
         }
     }
 
@@ -158,9 +165,10 @@ impl TaskClaim {
     /// Runs a handler while this client owns the task, and immediately reports the result. Returns `None` if
     /// the handler was dropped because the task was lost.
     pub(super) async fn run(
-        self,
+        mut self,
         handler: impl Future<Output = Result<(), Failure>> + Unpin,
     ) -> Option<Report> {
+        let handler = handler.instrument(self.measurement.span.clone());
         let handler = self.attempt.0.rejections.clone().watch(handler);
         let handling = async {
             match select(pin!(unless_panic(handler)), pin!(self.attempt.reaches(Phase::Cancelling))).await {
@@ -169,6 +177,7 @@ impl TaskClaim {
             }
         };
         let Some(result) = run_handler(&self.hold, handling).await else {
+            self.measurement.end(Ending::Lost);
             self.note_if_lost();
             let queue = self.attempt.0.queue.path();
             let task = self.attempt.id().0;
@@ -210,7 +219,7 @@ impl TaskClaim {
     }
 
     /// Immediately reports the attempt's result, unless a transaction already completed the task.
-    pub(super) fn report(self, result: Result<(), Failure>) -> Report {
+    pub(super) fn report(mut self, result: Result<(), Failure>) -> Report {
         let Inner { queue, request, completion, .. } = &*self.attempt.0;
         if result.is_ok() {
             self.shortage.note_success(self.attempt.id());
@@ -220,14 +229,22 @@ impl TaskClaim {
             return Box::pin(ready(Ok(true)));
         }
         let call = match result {
-            Ok(()) => queue.reserved().command(&Done { request: *request }),
-            Err(failure) => queue.reserved().command(&self.failing(failure)),
+            Ok(()) => {
+                self.measurement.end(Ending::Done);
+                queue.reserved().command(&Done { request: *request })
+            }
+            Err(failure) => {
+                let fail = self.failing(failure);
+                self.measurement.end(Ending::of(fail.retry));
+                queue.reserved().command(&fail)
+            }
         };
         self.end_with(call)
     }
 
     /// Immediately returns the task to the queue, without using up an attempt.
-    pub(super) fn give_back(self) -> Report {
+    pub(super) fn give_back(mut self) -> Report {
+        self.measurement.end(Ending::Canceled);
         let Inner { queue, request, .. } = &*self.attempt.0;
         let call = queue.reserved().command(&Leave { request: *request, because: Returned::Cancelled });
         self.end_with(call)

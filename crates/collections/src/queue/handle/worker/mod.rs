@@ -5,6 +5,7 @@ mod calling;
 mod claim;
 mod failure;
 mod lost;
+mod measuring;
 pub(super) mod rejections;
 pub(super) mod room;
 mod shortage;

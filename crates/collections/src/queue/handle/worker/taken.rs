@@ -10,10 +10,12 @@ use atomix_resource::grant::{Denied, Lost, Refusal, Wait};
 use atomix_resource::{ClusterId, Joinable, LocalTime, Transaction};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tracing::{Instrument, Span};
 
 use super::attempt::Attempt;
 use super::claim::{Claimant, TaskClaim};
 use super::failure::Failure;
+use super::measuring::Ending;
 use crate::queue::error::QueueError;
 use crate::queue::handle::tasks::DistributedTaskQueue;
 use crate::queue::handle::within::TakenWithin;
@@ -47,10 +49,15 @@ impl ClaimGuard {
 
 impl Drop for ClaimGuard {
     fn drop(&mut self) {
-        let Some(claimed) = self.0.take() else { return };
+        let Some(mut claimed) = self.0.take() else { return };
         if claimed.attempt.0.completion.is_done() {
             claimed.hold.ended();
         } else {
+            claimed.measurement.end(if claimed.hold.loss().is_some() {
+                Ending::Lost
+            } else {
+                Ending::Failed
+            });
             claimed.note_if_lost();
             let fail =
                 claimed.failing(Failure::new("the application dropped the task without reporting a result"));
@@ -157,6 +164,13 @@ impl<T> TakenTask<T> {
         &self.claim.get().attempt
     }
 
+    /// Returns the [span](crate::queue::set_trace_hooks#spans) of this attempt. [`TakenTask::run`] enters it
+    /// for you.
+    #[must_use]
+    pub fn span(&self) -> &Span {
+        &self.claim.get().measurement.span
+    }
+
     /// Returns a handle for completing this task as part of a [transaction](atomix_resource::transaction).
     ///
     /// You must keep the `TakenTask` until the commit returns, because dropping it earlier fails the attempt.
@@ -227,7 +241,7 @@ impl<T> TakenTask<T> {
     /// # Errors
     /// Returns [`Lost`] if this client lost the task before `work` finished.
     pub fn run<F: Future>(&self, work: F) -> impl Future<Output = Result<F::Output, Lost>> {
-        self.claim.get().hold.run(work)
+        self.claim.get().hold.run(work.instrument(self.span().clone()))
     }
 }
 

@@ -57,6 +57,7 @@ struct Task {
 struct Owner {
     /// Number of the hand-out.
     number: usize,
+    began: u64,
     patience_ends: u64,
     limit: u64,
 }
@@ -156,6 +157,7 @@ impl World {
             "Add" | "Enqueue" => self.add_batch(step),
             "AddTracked" => self.add_tracked(step),
             "Track" => self.compare_outcomes(),
+            "Waited" => self.compare_waits(),
             "Tick" | "LocalTick" => self.tick(step),
             "Unschedule" => self.unschedule(),
             "Schedules" => self.compare_schedule(),

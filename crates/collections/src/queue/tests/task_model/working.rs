@@ -30,11 +30,27 @@ impl World {
         let task = &mut self.tasks[at];
         let found = (taken.attempt().id(), taken.attempt().number(), taken.attempt().is_last());
         assert_eq!(found, (task.id, task.attempts, task.is_spent(&self.settings)));
+        assert_eq!(taken.attempt().waited(), Some(Duration::from_millis(self.now - task.due)));
         let number = self.hand_outs.len();
         task.state = TaskState::InHand;
-        task.owner = Some(Owner { number, patience_ends: self.now + PATIENCE, limit: self.now + TIME_LIMIT });
+        task.owner = Some(Owner {
+            number,
+            began: self.now,
+            patience_ends: self.now + PATIENCE,
+            limit: self.now + TIME_LIMIT,
+        });
         self.tokens.push((number, taken.attempt().fencing_token()));
         self.taken.push((number, taken));
+    }
+
+    /// Asks how long the task of each token waited. Only an attempt that is in progress has an answer.
+    pub(super) fn compare_waits(&self) {
+        for (number, fence) in &self.tokens {
+            let task = self.owned_by(*number).map(|at| &self.tasks[at]);
+            let task = task.filter(|task| task.state == TaskState::InHand);
+            let expected = task.and_then(|task| Some(task.owner?.began.saturating_sub(task.due)));
+            assert_eq!(self.client.ask(Waited { token: fence.token }), expected);
+        }
     }
 
     /// Fences a write with a stale or current token, with one of its neighbours, or with a future one.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use atomix_collections::queue::op::{
     Abort, Acquit, AddTracked, Cancel, Declare, Extras, Find, HasOrigins, Import, ImportId, ImportOnce,
     Imported, List, LocalTick, NewTask, Origin, Outcome, PauseFor, QueueRecord, ResumesIn, RunNow, Selector,
-    Span, Stopping, Survey, TaskRecord, Tick, Track, Tracking,
+    Span, Stopping, Survey, TaskRecord, Tick, Track, Tracking, Waited,
 };
 use atomix_collections::queue::{Failure, Queue, TakenTask, TaskOptions, TaskState};
 use atomix_collections::{DistributedQueue, DistributedTaskQueue};
@@ -185,6 +185,8 @@ impl User {
         let found = queue.query(&Find { task: Selector::Id(id) }, Consistency::Linearizable).await?.1;
         let is_due = is_waiting && found.as_ref().is_some_and(|task| task.delay_ms == 0);
         check!(Invariant::ResourceGuarantees, is_due, "a task that was told to run now is {found:?}")?;
+        let waited = queue.query(&Waited { token: id }, Consistency::Linearizable).await?.1;
+        check!(Invariant::ResourceGuarantees, waited.is_none(), "a task without a worker waited {waited:?}")?;
         let began = self.session.now();
         queue.command(&Stopping { worker: self.session.id() }).await?;
         queue.command(&PauseFor { ms: PAUSE.as_millis() as u64 }).await?;
