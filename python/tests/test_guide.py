@@ -122,7 +122,7 @@ def test_a_new_installation_runs_the_programs(
         code = left.pop(name).replace("http://127.0.0.1:8700", url)
         return stack.enter_context(running(python, "-uc", code, cwd=tmp_path, stdout=subprocess.PIPE))
 
-    for name in ("readme", "package", "lock", "data", "producer", "transfer", "asyncio", "fields"):
+    for name in ("readme", "package", "lock", "data", "producer", "transfer", "asyncio", "fields", "limiter"):
         assert start(name).wait(WAIT) == 0, name
     assert read_line(start("leader")).startswith("leading")
     assert read_line(start("watch")) == "added tea {'cents': 310}"

@@ -31,6 +31,7 @@ from atomix_client._core.map_feed import Entry, MapFeed
 from atomix_client._core.outage import Outage
 from atomix_client._core.request import Reply, Request
 from atomix_client._core.settings import parse_urls
+from atomix_client._core.synced_feed import SYNCED, SyncedFeed
 from atomix_client._core.view_feed import ViewFeed
 from atomix_client._tagged import dumps
 from atomix_client._time import now
@@ -206,6 +207,18 @@ async def test_a_view_waits_for_a_transaction_that_fell_between_two_pages(
         feed._last_id = "1"
         shown.append({it.key: it.value for it in feed.shown.values()})
     assert shown == [*[{}] * 6, *[{"b": 7, "z": 7}] * 2, {"b": 8, "z": 8}]
+
+
+async def test_a_syncing_watch_reports_nothing_from_an_interrupted_listing() -> None:
+    feed = SyncedFeed(Client(UNUSED)._link.local.transport, "/m", {})
+    events = "ready current:a synced gap current:b gap current:c current:d removed:c synced"
+    for name, _, key in (event.partition(":") for event in events.split()):
+        await feed._handle(name, {"key": key, "value": 1, "version": 1})
+    shown = [it if it is SYNCED else tuple(entry and entry.key for entry in it) for it in feed.items]
+    assert shown == [(None, "a"), SYNCED, ("a", None), (None, "d"), SYNCED]
+    for name in ("gap", "unreadable", "synced"):
+        await feed._handle(name, {})
+    assert [type(feed.items[-3]), feed.items[-1]] == [Undecodable, SYNCED]
 
 
 def test_the_planted_bugs_fit_the_source(tmp_path: Path) -> None:

@@ -69,7 +69,7 @@ class Conflict(NotDone):
 
 
 class NotAcquired(NotDone):
-    """Raised when a wait for a lock, semaphore permits or leadership times out."""
+    """Raised when a wait for a lock, leadership, or the permits of a semaphore or rate limiter times out."""
 
 
 class Closed(NotDone):

@@ -41,6 +41,33 @@ class Change(Generic[K, V]):
 
 
 @dataclass(frozen=True)
+class Synced:
+    """The marker with which a map watch that has `syncing=True` says that it has reported all entries.
+
+    If you have applied every earlier `Change` to a copy that started empty, the copy now equals the watched
+    part of the map as it was at one moment. The marker also arrives if there are no entries.
+    """
+
+    kind: Literal["synced"] = "synced"
+    """Tells this marker apart from a `Change`."""
+
+
+@dataclass(frozen=True)
+class Decision:
+    """A `RateLimiter`'s response to a call. It is true if the call is permitted."""
+
+    is_permitted: bool
+    """Whether the call may go ahead."""
+    remaining: int
+    """The number of permits that are left for the key."""
+    retry_after: float
+    """The seconds after which a rejected call succeeds, unless others take the permits. Zero if permitted."""
+
+    def __bool__(self) -> bool:
+        return self.is_permitted
+
+
+@dataclass(frozen=True)
 class Contender:
     """A session that holds or is waiting for a lock or semaphore permits."""
 

@@ -70,7 +70,9 @@ async def test_values_and_numbers(atomix: Client, path: str) -> None:
     number = atomix.number(f"{path}/n")
     async with value.watch() as values, number.watch() as numbers:
         assert (await values.next(WAIT), await numbers.next(WAIT)) == (None, 0)
-        await together(*[lambda: value.update(lambda old: (old or 0) + 1)] * 4)
+        # Concurrent updates could share a write, which a watch would report as one change.
+        for _ in range(4):
+            await value.update(lambda old: (old or 0) + 1)
         await value.clear()
         assert [await values.next(WAIT) for _ in range(5)] == [1, 2, 3, 4, None]
         assert await number.add(2**60) == await numbers.next(WAIT) == 2**60

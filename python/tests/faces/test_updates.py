@@ -1,13 +1,17 @@
 """`update` and transactions keep what they didn't touch, and other writes replace everything."""
 
 import math
+from contextvars import ContextVar
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
 
 import pytest
 
 from atomix_client import Codec, QueueSettings
 from atomix_client.aio import Client
+from tests.support.servers import Dev
+from tests.support.tasks import together
 
 
 @dataclass
@@ -84,3 +88,24 @@ async def test_a_limit_of_zero_is_rejected(atomix: Client, path: str) -> None:
         table.within(atomix.transaction()).put("a", 2, ttl=0)
     assert (await table.get("a"), await table.ttl("a")) == (1, math.inf)
     await table.put("a", 2, ttl=1e-12)
+
+
+@pytest.mark.parametrize("clients", [1, 2])
+async def test_updates_of_a_hot_key_take_turns(atomix: Client, dev: Dev, path: str, clients: int) -> None:
+    caller: ContextVar[int] = ContextVar("caller")
+    calls, results = [], []
+
+    async def increment(client: Client, own: int) -> None:
+        def change(old: int | None) -> int:
+            calls.append(caller.get() == own)
+            return (old or 0) + 1
+
+        caller.set(own)
+        results.append(await client.map(path, int).update("hot", change))
+
+    async with Client(dev.url) as other:
+        await together(*(partial(increment, (atomix, other)[own % clients], own) for own in range(100)))
+    assert sorted(results) == list(range(1, 101)) and await atomix.map(path).get("hot") == 100
+    assert all(calls)
+    # On a loaded machine, a caller may miss its turn.
+    assert len(calls) < 150 or clients > 1

@@ -1,12 +1,14 @@
 """Watches start when they are created, and views show only states that the map really had."""
 
 from functools import partial
+from typing import Any
 
 import pytest
 
-from atomix_client import Closed, Lagged, NotDone
-from atomix_client.aio import Client
+from atomix_client import Closed, Lagged, NotDone, Synced
+from atomix_client.aio import Client, Watch
 from pytest_atomix import Faults
+from tests.support.relay import Relay
 from tests.support.servers import WAIT, Dev, cli
 from tests.support.tasks import sleep, together, until
 
@@ -84,3 +86,61 @@ async def test_a_view_shows_whole_transactions(atomix: Client, path: str, size: 
 
     await replace(0)
     await together(lambda: replace(1, 2, 3, 4), read)
+
+
+async def apply_until_synced(watch: Watch[Any], copy: dict[Any, int]) -> dict[Any, int]:
+    while not isinstance(change := await watch.next(WAIT), Synced):
+        assert change.old == copy.pop(change.key, None)
+        if change.kind != "removed":
+            copy[change.key] = change.value
+    return copy
+
+
+async def test_a_syncing_watch_says_when_its_copy_is_complete(
+    atomix: Client, far: Client, faults: Faults, path: str
+) -> None:
+    table, watched = atomix.map(path, int), far.map(path, int)
+    await table.put("a", 1)
+    await table.put("b", 2)
+    watches = [
+        await watched.watch(syncing=True),
+        await watched.watch_key("a", syncing=True),
+        await watched.watch(prefix="c", syncing=True),
+    ]
+    copies = [await apply_until_synced(watch, {}) for watch in watches]
+    assert copies == [{"a": 1, "b": 2}, {"a": 1}, {}]
+    with faults.outage():
+        await table.remove("a")
+        await table.put("c", 3)
+    copies = [await apply_until_synced(*pair) for pair in zip(watches, copies, strict=True)]
+    assert copies == [{"b": 2, "c": 3}, {}, {"c": 3}]
+    await table.put("a", 4)
+    assert [(await watch.next(WAIT)).kind for watch in watches[:2]] == ["added", "added"]
+
+
+async def test_a_syncing_watch_marks_a_state_that_the_map_had(atomix: Client, path: str) -> None:
+    routes = atomix.map(path, int, key=int)
+
+    async def replace(*generations: int) -> None:
+        for generation in generations:
+            async with atomix.transaction() as txn:
+                routes.within(txn).clear()
+                for key in range(1100):
+                    routes.within(txn).put(key, generation)
+
+    async def read() -> None:
+        async with routes.watch(syncing=True) as watch:
+            copy = await apply_until_synced(watch, {})
+        assert len(copy) == 1100 and len(set(copy.values())) == 1
+
+    await replace(0)
+    await together(lambda: replace(1, 2), read)
+
+
+async def test_a_syncing_watch_needs_one_new_server(dev: Dev, relay: Relay, path: str) -> None:
+    relay.is_old = True
+    async with Client(relay.url) as old, Client([relay.url, dev.url]) as mixed:
+        with pytest.raises(NotDone, match="too old"):
+            await old.map(path).watch(syncing=True)
+        mixed._link.local.transport.url = relay.url
+        assert await mixed.map(path).watch(syncing=True).next(WAIT) == Synced()

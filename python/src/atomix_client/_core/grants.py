@@ -264,11 +264,6 @@ class Grants:
             if not holding.loss():
                 raise
 
-    def verify(self, holding: Holding) -> Job[None]:
-        """Returns a job that asks the cluster whether a grant is lost."""
-        timeout = self._transport.settings.session_timeout
-        return Job(self.refresh(holding), timeout, lambda: Unavailable(STALLED))
-
     def _owner(self, holding: Holding) -> Session:
         session = None if holding.is_inherited or holding.is_ended else self._session_of(holding)
         if session is None:

@@ -16,9 +16,11 @@ from .faults import transport_for
 from .feed import Feed
 from .grants import Grants
 from .job import STALLED, Job
+from .limiting import Limiters
 from .loop import post, spawn
 from .session import CLOSING_TIME
 from .settings import Settings
+from .updates import Updates
 
 
 class Connection:
@@ -28,6 +30,8 @@ class Connection:
         self.pid = os.getpid()
         self.transport = transport_for(settings, self)
         self.grants = Grants(self.transport)
+        self.limiters = Limiters(self.transport)
+        self.updates = Updates()
         self._feeds: WeakSet[Feed] = WeakSet()
         self._closing: asyncio.Task[None] | None = None
         _connections.add(self)
@@ -53,6 +57,7 @@ class Connection:
             feed.close()
         await self.grants.close()
         self.transport.close()
+        self.limiters.end_waits()
 
 
 @dataclass
@@ -114,6 +119,12 @@ def _open_connections() -> list[Connection]:
         # Another thread may create a client during the iteration.
         with suppress(RuntimeError):
             return [it for it in _connections if it.pid == os.getpid() and not it.transport.is_closed]
+
+
+def forget_rejections() -> None:
+    """Tells all clients that their rate limiters were deleted. The pytest plugin calls this between tests."""
+    for connection in _open_connections():
+        connection.limiters.note_reset()
 
 
 def _count_sessions() -> list[tuple[int, Labels]]:

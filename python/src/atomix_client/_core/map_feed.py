@@ -50,8 +50,10 @@ class MapFeed(Feed):
         before = self.entries
         listed, _ = await self._list()
         self.entries = {dumps(entry.key): entry for entry in listed}
-        if is_first and not self._current_first:
-            return
+        if self._current_first or not is_first:
+            self._push_differences(before)
+
+    def _push_differences(self, before: dict[str, Entry]) -> None:
         for name in before | self.entries:
             old = before.get(name)
             new = self.entries.get(name)

@@ -1,6 +1,7 @@
 """Stops the writes that the surrounding `with` blocks make unsafe."""
 
 from collections.abc import Callable
+from contextlib import suppress
 
 from .._errors import Lost, LostFence, LostInDoubt
 from .holding import Holding
@@ -46,10 +47,10 @@ def check_outside_transaction(link: Link, write: str) -> None:
 class Protection:
     """Ties a write, including all of its retries, to the grants whose blocks it was made in."""
 
-    def __init__(self, link: Link, request: Request) -> None:
+    def __init__(self, link: Link, request: Request, scopes: list[GrantScope] | None = None) -> None:
         self._request = request
         self._link = link
-        self._scopes = grant_scopes(link)
+        self._scopes = grant_scopes(link) if scopes is None else scopes
         self._is_fenced_explicitly = request.is_fenced or FENCE in request.headers
         self._is_retry = False
         self.fence: GrantScope | None = None
@@ -66,7 +67,16 @@ class Protection:
         self._is_retry = True
         self._scopes = [*(it for it in self._scopes if it.is_open()), *grant_scopes(self._link)]
 
-    def remove_fence(self) -> None:
+    async def give_up_fence(self) -> None:
+        """Handles a rejection of the fence that we added. Raises `Lost` unless the grant is still held."""
+        assert self.fence
+        holding = self.fence.holding
+        with suppress(Lost):
+            await self.fence.link.local.grants.refresh(holding)
+        if holding.is_ended or holding.loss():
+            raise self.lost(holding)
+        # A resource also rejects a fence once it has recorded too many different locks, and that must not
+        # fail a write whose caller never asked for one.
         del self._request.headers[FENCE]
         self.fence = None
 

@@ -10,6 +10,7 @@ from ._client import Client
 from ._coordination import Election, Group, Lock, Membership, Semaphore
 from ._grant import Claim, Grant, Guard
 from ._map import Map, MapWithin
+from ._rate_limiter import RateLimiter
 from ._rejoining import RejoiningMembership
 from ._tasks import TaskQueue, TaskQueueWithin
 from ._topic import Topic, TopicWithin
@@ -33,6 +34,7 @@ __all__ = [
     "Membership",
     "Number",
     "NumberWithin",
+    "RateLimiter",
     "RejoiningMembership",
     "Semaphore",
     "TaskQueue",

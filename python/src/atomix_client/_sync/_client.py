@@ -15,6 +15,7 @@ from . import _bridge
 from ._coordination import Election, Group, Lock, Semaphore
 from ._handle import send_write
 from ._map import Map
+from ._rate_limiter import RateLimiter
 from ._tasks import TaskQueue
 from ._topic import Topic
 from ._transaction import Transaction
@@ -145,6 +146,19 @@ class Client:
                 the wait is unlimited.
         """
         return Semaphore(self._link, path, permits, timeout)
+
+    def rate_limiter(
+        self, path: str, limit: int, period: Duration, *, burst: int | None = None
+    ) -> RateLimiter:
+        """Returns a handle to the rate limiter at `path`, which gives each key `limit` permits per `period`.
+
+        Args:
+            path: The name of the rate limiter, such as `/limits/logins`.
+            limit: The number of permits that are refilled in each period.
+            period: The length of the period, which can be up to 366 days.
+            burst: The most permits that an idle key can take at once. Defaults to `limit`.
+        """
+        return RateLimiter(self._link, path, limit, period, burst)
 
     def election(self, path: str, type: ValueType[V] = None) -> Election[V]:
         """Returns a handle to the election at `path`, whose candidates provide data of the given `type`."""

@@ -2,14 +2,14 @@
 """The base class and request helpers that all handles share."""
 
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Any, TypeVar
 
+from .._core.job import STALLED, Job
 from .._core.link import Link
 from .._core.protection import Protection, check_outside_transaction
 from .._core.request import Reply, Request
 from .._core.settings import full_path
-from .._errors import Fenced, Lost
+from .._errors import Fenced, Unavailable
 from .._measuring import TimedCall
 from . import _bridge
 
@@ -22,29 +22,27 @@ def read(link: Link, request: Request) -> Reply:
 
 
 def write(link: Link, request: Request, parse: Callable[[Reply], T]) -> T:
-    """Sends a write with an idempotency key. `parse` is saved on the request for `Client.retry` to use."""
+    return parse(send_write(link, prepare_write(link, request, parse)))
+
+
+def prepare_write(link: Link, request: Request, parse: Callable[[Reply], object]) -> Request:
+    """Adds an idempotency key and the caller's protection. `parse` is saved for `Client.retry` to use."""
     check_outside_transaction(link, f"this write ({request.method} {request.route})")
     request.parse = parse
     request.protection = Protection(link, request)
-    return parse(send_write(link, request.keyed()))
+    return request.keyed()
 
 
 def send_write(link: Link, request: Request) -> Reply:
-    """Sends or resends a request that `write` has prepared."""
+    """Sends or resends a request that `prepare_write` has prepared."""
     protection: Protection = request.protection
     try:
         return read(link, request)
     except Fenced:
         if protection.fence is None:
             raise
-        holding, grants = protection.fence.holding, protection.fence.link.local.grants
-    with suppress(Lost):
-        _bridge.run(grants.verify(holding))
-    if holding.is_ended or holding.loss():
-        raise protection.lost(holding)
-    # The lock is still held. A resource also rejects a fence once it has recorded too many different locks,
-    # and that must not fail a write whose caller never asked for one.
-    protection.remove_fence()
+    timeout = protection.fence.link.settings.session_timeout
+    _bridge.run(Job(protection.give_up_fence(), timeout, lambda: Unavailable(STALLED)))
     return read(link, request.keyed())
 
 

@@ -3,13 +3,14 @@
 
 import json
 from collections.abc import Callable, Iterator
-from typing import Any, Generic, overload
+from typing import Any, Generic, Literal, overload
 
 from .._codec import Codec, K, V, decoded
 from .._core.link import Link
 from .._core.map_feed import PAGE, Entry, MapFeed
 from .._core.request import Request
-from .._records import Change, Versioned
+from .._core.synced_feed import SYNCED, SyncedFeed
+from .._records import Change, Synced, Versioned
 from .._tagged import dumps
 from .._time import Duration, limit
 from ._cell import Cell
@@ -94,6 +95,10 @@ class Map(Fenceable, Generic[K, V]):
         type doesn't have, except inside a part that you remove or replace with another class. A list item
         keeps them if you modify it in place or leave it unchanged.
 
+        If several threads or asyncio tasks update one key through the same client, their functions run one
+        after another, and the client stores the last result with a single write. A watch therefore doesn't
+        see every intermediate value. Calls share a write only if they have the same `ttl` and fence.
+
         Raises:
             Conflict: Concurrent writes kept interfering for longer than the client's `timeout`.
             TypeError: `change` returned `None`, and the handle has no type that allows `None`.
@@ -172,7 +177,17 @@ class Map(Fenceable, Generic[K, V]):
                 return
             query["page"] = page["next"]
 
-    def watch(self, *, prefix: str | None = None, current_first: bool = False) -> Watch[Change[K, V]]:
+    @overload
+    def watch(
+        self, *, prefix: str | None = None, current_first: bool = False, syncing: Literal[False] = False
+    ) -> Watch[Change[K, V]]: ...
+    @overload
+    def watch(
+        self, *, prefix: str | None = None, current_first: bool = False, syncing: bool
+    ) -> Watch[Change[K, V] | Synced]: ...
+    def watch(
+        self, *, prefix: str | None = None, current_first: bool = False, syncing: bool = False
+    ) -> Watch[Any]:
         """Returns a `Watch` that yields a `Change` when an entry is added, updated or removed.
 
         If the watch misses events because of a failover or because you fell too far behind, it reads the
@@ -185,10 +200,20 @@ class Map(Fenceable, Generic[K, V]):
         Args:
             prefix: Watches only the string keys that start with this prefix.
             current_first: Whether to start by reporting each existing entry as `"added"`.
+            syncing: Whether to report the existing entries as with `current_first`, and then yield `Synced`.
+                The watch yields `Synced` again each time it has caught up after missing events.
         """
-        return self._watch({"prefix": prefix}, current_first)
+        return self._watch({"prefix": prefix}, current_first, syncing)
 
-    def watch_key(self, key: K, *, current_first: bool = False) -> Watch[Change[K, V]]:
+    @overload
+    def watch_key(
+        self, key: K, *, current_first: bool = False, syncing: Literal[False] = False
+    ) -> Watch[Change[K, V]]: ...
+    @overload
+    def watch_key(
+        self, key: K, *, current_first: bool = False, syncing: bool
+    ) -> Watch[Change[K, V] | Synced]: ...
+    def watch_key(self, key: K, *, current_first: bool = False, syncing: bool = False) -> Watch[Any]:
         """Returns a `Watch` that yields a `Change` when the entry for `key` is added, updated or removed.
 
         As with `watch`, several changes may arrive as one after a failover or if you fall too far behind.
@@ -196,8 +221,9 @@ class Map(Fenceable, Generic[K, V]):
         Args:
             key: The key to watch.
             current_first: Whether to start by reporting the existing entry, if any, as `"added"`.
+            syncing: Whether to report the existing entry, if any, and then yield `Synced`. See `watch`.
         """
-        return self._watch(self._cell(key).query, current_first)
+        return self._watch(self._cell(key).query, current_first, syncing)
 
     def view(self, *, prefix: str | None = None) -> View[K, V]:
         """Returns a `View`, a read-only local copy of the map that the client keeps up to date.
@@ -219,10 +245,17 @@ class Map(Fenceable, Generic[K, V]):
     def _cell(self, key: K) -> Cell[V]:
         return Cell(self, "maps/entry", "maps/ttl", dumps(self._keys.encode(key)), self._values)
 
-    def _watch(self, query: dict[str, Any], current_first: bool) -> Watch[Change[K, V]]:
+    def _watch(self, query: dict[str, Any], current_first: bool, syncing: bool) -> Watch[Any]:
+        if syncing:
+            return Watch(self._link, lambda it: SyncedFeed(it, self.path, query), self._change_or_marker)
         return Watch(
             self._link, lambda it: MapFeed(it, self.path, query, current_first=current_first), self._change
         )
+
+    def _change_or_marker(self, item: Any) -> Change[K, V] | Synced:
+        if isinstance(item, Exception):
+            raise item
+        return Synced() if item is SYNCED else self._change(item)
 
     def _change(self, pair: tuple[Entry | None, Entry | None]) -> Change[K, V]:
         old, new = pair

@@ -82,7 +82,7 @@ class Value(Fenceable, Generic[V]):
         returns `None` while no value is set, nothing is written.
 
         The value keeps its expiration time, unless you pass `ttl`. It also keeps the fields that the handle's
-        type doesn't have, as described for `Map.update`.
+        type doesn't have, and concurrent calls are combined, as described for `Map.update`.
 
         Raises:
             Conflict: Concurrent writes kept interfering for longer than the client's `timeout`.
