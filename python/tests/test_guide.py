@@ -68,6 +68,13 @@ def test_the_fault_example_fails_without_its_fence(tmp_path: Path) -> None:
     assert "FAILED test_user.py::test_an_unfenced" in output, output
 
 
+def test_the_telemetry_example_exports_a_span_and_metrics(dev: Dev) -> None:
+    [code] = re.findall(r"```python\n(.*?)```", (ROOT / "docs/guide/observing.md").read_text(), re.DOTALL)
+    variables = os.environ | {"ATOMIX_URL": dev.url}
+    output = subprocess.check_output([sys.executable, "-c", code], env=variables, text=True)
+    assert '"send /mails"' in output and "atomix_client_call_seconds" in output
+
+
 def install(source: str, folder: Path) -> Path:
     """Returns the interpreter of a new environment with the package and its newest dependencies."""
 

@@ -57,6 +57,8 @@ async def test_each_attempt_is_a_new_trace_that_links_to_the_submitter(
     for span in (send, *attempts):
         assert span.attributes["messaging.message.id"] == str(job.id)
         assert "secret" not in span.to_json()
+    assert all("atomix.waited_ms" in span.attributes for span in attempts)
+    assert telemetry.total("atomix_worker_wait_seconds", path=path) == 2
 
 
 async def test_a_transaction_has_the_context_of_each_submission(
