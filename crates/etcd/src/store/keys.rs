@@ -2,7 +2,6 @@
 
 use std::cmp::Ordering;
 use std::iter;
-use std::ops::Bound;
 
 use atomix::resource::{OrdMap, OrdSet};
 use bytes::Bytes;
@@ -57,6 +56,8 @@ pub(crate) struct Keys {
     history: OrdMap<Position, Change>,
     /// An index of `history` by key. It always has exactly one element for each change.
     by_key: OrdSet<(Bytes, Position)>,
+    /// The keys whose latest change in `history` is a deletion, with the position of that change.
+    deleted: OrdMap<Bytes, Position>,
     usage: Usage,
 }
 
@@ -96,10 +97,14 @@ impl Keys {
         let key = entry.key.clone();
         let position = Position { revision: entry.modified, step };
         let previous = if entry.is_deletion() {
+            self.deleted.insert(key.clone(), position);
             self.live.remove(&key)
         } else {
             self.live.insert(key.clone(), entry.clone())
         };
+        if previous.is_none() && !entry.is_deletion() {
+            self.deleted.remove(&key);
+        }
         self.count(&entry);
         self.by_key.insert((key, position));
         self.history.insert(position, Change { entry, previous: previous.clone() });
@@ -120,6 +125,9 @@ impl Keys {
             let Some(Change { entry, previous }) = self.history.remove(&position) else { return true };
             max = max.saturating_sub(weight(entry.key.len()));
             self.by_key.remove(&(entry.key.clone(), position));
+            if entry.is_deletion() && self.deleted.get(&entry.key) == Some(&position) {
+                self.deleted.remove(&entry.key);
+            }
             for freed in previous.iter().chain(entry.is_deletion().then_some(&entry)) {
                 self.usage.entries -= 1;
                 self.usage.bytes -= freed.bytes();
@@ -155,19 +163,20 @@ impl Keys {
         span: &'a Span,
         moment: Position,
     ) -> impl Iterator<Item = Result<&'a Entry, &'a Bytes>> {
-        let changed_from = move |from: Bound<(Bytes, Position)>| {
-            let first = self.by_key.range((from, Bound::Unbounded)).next();
-            first.map(|(key, _)| key).filter(|key| span.contains(key))
-        };
         let is_past = self.history.get_max().is_some_and(|(last, _)| *last >= moment);
-        let start = || Bound::Included((span.start().clone(), Position::FIRST));
-        let mut changed = if is_past { changed_from(start()) } else { None };
+        let deleted = is_past.then(|| self.deleted.range::<_, Bytes>(span.bounds()));
+        let mut deleted = deleted.into_iter().flatten().map(|(key, _)| key).peekable();
         let mut present = self.present(span).peekable();
         iter::from_fn(move || {
-            let is_next = |key: &&Bytes| present.peek().is_none_or(|entry| **key <= entry.key);
-            let Some(key) = changed.filter(is_next) else { return present.next().map(Ok) };
-            let now = present.next_if(|entry| entry.key == key);
-            changed = changed_from(Bound::Excluded((key.clone(), Position::LAST)));
+            let (key, now) = match deleted.next_if(|key| present.peek().is_none_or(|entry| **key < entry.key))
+            {
+                Some(key) => (key, None),
+                None => match present.next()? {
+                    // Most entries are older than `moment`, and need no search in the history.
+                    entry if !is_past || entry.modified < moment.revision => return Some(Ok(entry)),
+                    entry => (&entry.key, Some(entry)),
+                },
+            };
             // The first change to the key after `moment` stores the entry that it replaced, which is the
             // entry that existed at `moment`. If there is no such change, use the current entry.
             let later = self.by_key.range((key.clone(), moment)..=(key.clone(), Position::LAST)).next();
@@ -220,5 +229,35 @@ fn compare(field: Field, a: &Record, b: &Record) -> Ordering {
         Field::Created => a.created.cmp(&b.created),
         Field::Modified => a.modified.cmp(&b.modified),
         Field::Value => a.value.cmp(&b.value),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each visited key counts toward the budget of a transaction, so old logs depend on which ones they are.
+    #[test]
+    fn a_read_of_the_past_visits_a_deleted_key_until_its_history_is_pruned() {
+        let mut keys = Keys::default();
+        let changes =
+            [("a", 1), ("b", 1), ("c", 1), ("a", 0), ("b", 0), ("b", 1), ("b", 0), ("c", 2), ("d", 1)];
+        for ((key, version), modified) in changes.into_iter().zip(1..) {
+            keys.record(0, Record { key: key.into(), modified, version, ..Record::default() }.into());
+        }
+        let visited = |keys: &Keys, revision| {
+            let show = |entry: Result<&Entry, &Bytes>| match entry {
+                Ok(entry) => format!("{}{} ", char::from(entry.key[0]), entry.modified),
+                Err(key) => format!("{}- ", char::from(key[0])),
+            };
+            String::from_iter(keys.at(&Span::From("a".into()), Position::after(revision)).map(show))
+        };
+        assert_eq!(visited(&keys, 3), "a1 b2 c3 d- ");
+        assert_eq!(visited(&keys, 7), "a- b- c3 d- ");
+        assert_eq!(visited(&keys, 9), "c8 d9 ");
+        keys.prune(6, usize::MAX);
+        assert_eq!(visited(&keys, 6), "b6 c3 d- ");
+        keys.prune(8, usize::MAX);
+        assert_eq!(visited(&keys, 8), "c8 d- ");
     }
 }
