@@ -234,3 +234,21 @@ async fn the_source_and_the_encoding_change_nothing() {
     shell.run("txn --file t.json").await.check(2, &["did you mean \"if\"?"]);
     assert_eq!(shell.out("multimap get /m zoë").await, "1\n2\n3\n4\n5\n");
 }
+
+#[tokio::test]
+async fn many_resources_are_opened_together_and_the_first_failure_is_reported() {
+    let (_cluster, shell) = served().await;
+    let add = |number| part("long add", &format!("/usage/{number}"), json!({ "value": 1 }));
+    let mut then = Vec::from_iter((0..300).map(add));
+    let syncs = async || shell.json("status --json").await["servers"][0]["counters"]["syncs"].as_u64();
+    let before = syncs().await.expect("a number");
+    done(&shell, json!({ "then": then })).await;
+    assert!(syncs().await.expect("a number") - before < 150);
+
+    for position in [280, 270] {
+        then[position] = part("set add", "/usage/0", json!({ "value": 1 }));
+    }
+    let refused = txn(&shell, json!({ "then": then })).await;
+    assert!(refused.err.contains("then[270]"), "{}", refused.err);
+    assert_eq!(shell.out("long get /usage/299").await, "1\n");
+}

@@ -4,7 +4,7 @@
 //! time that it is still empty. If nothing is written to such a resource, the servers remove it once no
 //! session has it open.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use atomix::collections::queue::Queue;
 use atomix::coordination::election::Election;
@@ -15,17 +15,21 @@ use atomix::resource::encoding::Any;
 use atomix::resource::{Handle, Resource, ResourceId, delegation};
 use atomix::{
     Atomix, DistributedLong, DistributedMap, DistributedMultiMap, DistributedQueue, DistributedSet,
-    DistributedTaskQueue, DistributedTopic, DistributedValue, Error, FencingToken, Index, ResourceError,
-    Sharing,
+    DistributedTaskQueue, DistributedTopic, DistributedValue, Error, FencingToken, Index, NotDone,
+    ResourceError, Sharing,
 };
+use futures_util::future::join_all;
 
 use super::compared::Compared;
-use super::plan::Place;
+use super::plan::{Place, Plan};
 use crate::callers::{Client, Plain};
 use crate::request::idempotency::is_replay;
 
+/// The maximum number of resources that a transaction opens concurrently.
+const OPENED_TOGETHER: usize = 256;
+
 /// The type of handle that an operation needs.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Map,
     ComparedMap,
@@ -44,6 +48,15 @@ pub(super) enum Kind {
     ElectionGrants,
     ShardGrants,
     TaskGrants,
+}
+
+/// The reason why the resource of one part of a transaction wasn't opened.
+#[derive(Debug)]
+pub enum NotOpened<'a> {
+    /// The part requires holding a lock or similar resource that doesn't exist.
+    Missing(&'a Place),
+    /// Opening the part's resource failed, with one of the errors of [`Atomix::get`].
+    Failed(&'a Place, Error),
 }
 
 type ByPath<H> = BTreeMap<String, H>;
@@ -73,18 +86,17 @@ impl std::fmt::Debug for Handles {
 }
 
 impl Handles {
-    /// Opens the resource that one part of the transaction uses. Returns `false` if that part requires
-    /// holding a lock or similar resource that doesn't exist.
+    /// Opens the resources of a transaction.
     ///
     /// # Errors
-    /// Returns the same errors as [`Atomix::get`].
-    pub async fn open(&mut self, atomix: &Atomix, place: &Place) -> Result<bool, Error> {
-        self.open_from(Source { atomix, client: None }, place).await
+    /// Returns the first part whose resource wasn't opened.
+    pub async fn open<'a>(atomix: &Atomix, plan: &'a Plan) -> Result<Self, NotOpened<'a>> {
+        Self::open_all(Source { atomix, client: None }, plan).await
     }
 
     /// Like [`Handles::open`], but uses the client's cache of handles.
-    pub(crate) async fn open_kept(&mut self, client: &Client, place: &Place) -> Result<bool, Error> {
-        self.open_from(Source { atomix: &client.atomix, client: Some(client) }, place).await
+    pub(crate) async fn open_kept<'a>(client: &Client, plan: &'a Plan) -> Result<Self, NotOpened<'a>> {
+        Self::open_all(Source { atomix: &client.atomix, client: Some(client) }, plan).await
     }
 
     /// Removes a part's handle from the client's cache.
@@ -106,6 +118,49 @@ impl Handles {
         }
     }
 
+    /// Opens the resources concurrently, so that their log entries share a few disk syncs.
+    async fn open_all<'a>(source: Source<'_>, plan: &'a Plan) -> Result<Self, NotOpened<'a>> {
+        let mut seen = BTreeSet::new();
+        let places = Vec::from_iter(plan.places().filter(|place| seen.insert((place.kind, &place.path))));
+        let mut all = Handles::default();
+        for places in places.chunks(OPENED_TOGETHER) {
+            let mut opened = Vec::from_iter(places.iter().map(|_| Handles::default()));
+            let mut openings = Vec::new();
+            for (handles, place) in opened.iter_mut().zip(places) {
+                openings.push(handles.open_from(source, place));
+            }
+            for (mut result, place) in join_all(openings).await.into_iter().zip(places) {
+                // The client only remembers the permission that its latest denied request lacked. Repeat this
+                // request alone, so that the caller reports the right one.
+                if places.len() > 1
+                    && result == Err(Error::Resource(ResourceError::NotDone(NotDone::Forbidden)))
+                {
+                    result = all.open_from(source, place).await;
+                }
+                if !result.map_err(|error| NotOpened::Failed(place, error))? {
+                    return Err(NotOpened::Missing(place));
+                }
+            }
+            opened.into_iter().for_each(|handles| all.extend(handles));
+        }
+        Ok(all)
+    }
+
+    fn extend(&mut self, other: Handles) {
+        self.maps.extend(other.maps);
+        self.compared_maps.extend(other.compared_maps);
+        self.sets.extend(other.sets);
+        self.multimaps.extend(other.multimaps);
+        self.values.extend(other.values);
+        self.compared_values.extend(other.compared_values);
+        self.longs.extend(other.longs);
+        self.queues.extend(other.queues);
+        self.tasks.extend(other.tasks);
+        self.topics.extend(other.topics);
+        self.grants.extend(other.grants);
+    }
+
+    /// Opens the resource of one part. Returns `false` if it is [missing](NotOpened::Missing).
     async fn open_from(&mut self, source: Source<'_>, place: &Place) -> Result<bool, Error> {
         let Place { kind, path, .. } = place;
         let atomix = source.atomix;
@@ -169,9 +224,6 @@ impl Source<'_> {
     }
 
     async fn open<H: Plain>(self, path: &str, handles: &mut ByPath<H>) -> Result<(), Error> {
-        if handles.contains_key(path) {
-            return Ok(());
-        }
         let handle = match self.client.and_then(|client| client.kept::<H>(path)) {
             Some(kept) => H::clone(&kept),
             None => {

@@ -27,7 +27,7 @@ pub(crate) use self::answer::list;
 pub use self::answer::{Answer, Report};
 pub use self::effects::task_key;
 pub use self::fields::duration;
-pub use self::handles::Handles;
+pub use self::handles::{Handles, NotOpened};
 pub(crate) use self::plan::Form;
 pub(crate) use self::plan::forms;
 pub use self::plan::{Place, Plan, operation_names};

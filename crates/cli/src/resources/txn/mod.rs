@@ -6,7 +6,7 @@ mod input;
 use std::time::Duration;
 
 use atomix::{Atomix, Error, NotDone, ResourceError, Right, TransactionError};
-use atomix_http::transactions::{Handles, Place, Plan, Report, attempt};
+use atomix_http::transactions::{Handles, NotOpened, Place, Plan, Report, attempt};
 use tokio::time::Instant;
 
 use crate::args::Txn;
@@ -45,14 +45,13 @@ pub(crate) async fn run(args: Txn) -> Result<u8> {
 }
 
 pub(super) async fn execute<'a>(atomix: &Atomix, plan: &'a Plan, timeout: Duration) -> Result<Outcome<'a>> {
-    let mut handles = Handles::default();
-    for place in plan.places() {
-        match handles.open(atomix, place).await {
-            Ok(true) => {}
-            Ok(false) => return Ok(Outcome::Unmet(place)),
-            Err(error) => return Err(blame(place, &explained(atomix, &place.path, error).await)),
+    let handles = match Handles::open(atomix, plan).await {
+        Ok(handles) => handles,
+        Err(NotOpened::Missing(place)) => return Ok(Outcome::Unmet(place)),
+        Err(NotOpened::Failed(place, error)) => {
+            return Err(blame(place, &explained(atomix, &place.path, error).await));
         }
-    }
+    };
     let lookalikes = plan.lookalikes(&handles).await;
     if let Some((place, found)) = lookalikes.first() {
         note(&format!(

@@ -22,7 +22,7 @@ use crate::problem::{Code, Problem, Reason, Result};
 use crate::request::idempotency::{Writes, is_replay};
 use crate::request::json::{Data, Json};
 use crate::request::{Fence, FenceHeader, NoParams};
-use crate::transactions::{Answer, Handles, Place, Plan, Report, attempt, list};
+use crate::transactions::{Answer, Handles, NotOpened, Place, Plan, Report, attempt, list};
 
 pub(super) fn routes() -> Routes {
     Routes::new().routes(routes!(run_transaction))
@@ -136,16 +136,14 @@ impl<'a> Run<'a> {
     }
 
     async fn with_handles(&self, client: &Client, give_up: Instant) -> Result<Outcome<'a>> {
-        let mut handles = Handles::default();
-        let places = Vec::from_iter(self.plan.places());
-        for place in places {
-            // If opening a resource fails, this request's transaction hasn't taken effect, so report the
-            // error as *not done*.
-            let failed = |error| blame(place, client.explain(&place.path, Problem::from(error).of_read()));
-            if !handles.open_kept(client, place).await.map_err(failed)? {
-                return Ok(Outcome::Unmet(place));
+        let handles = match Handles::open_kept(client, self.plan).await {
+            Ok(handles) => handles,
+            Err(NotOpened::Missing(place)) => return Ok(Outcome::Unmet(place)),
+            // This request's transaction hasn't taken effect, so report the error as *not done*.
+            Err(NotOpened::Failed(place, error)) => {
+                return Err(blame(place, client.explain(&place.path, Problem::from(error).of_read())));
             }
-        }
+        };
         loop {
             let error = match attempt(&handles, self.plan, |txn, reads| self.complete(txn, reads)).await {
                 Ok(report) => return Ok(Outcome::Done(report)),
