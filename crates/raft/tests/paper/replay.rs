@@ -87,7 +87,7 @@ fn a_read_that_fails_or_returns_another_entry_applies_nothing() {
 }
 
 #[test]
-fn a_snapshot_replaces_a_slice_that_was_read_in_the_same_turn() {
+fn a_snapshot_replaces_a_slice_that_was_read_in_the_same_iteration() {
     let mut machine = follower();
     machine.hear(2, append(3, id(2, 6), vec![], 6));
     let last = id(2, 9);

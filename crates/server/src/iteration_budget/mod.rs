@@ -1,7 +1,7 @@
 //! Chooses which events one event loop iteration handles.
 //!
-//! Results from the disk and frames from other servers come first. Clients get a limited share of each iteration,
-//! so that a flood of requests can't delay consensus.
+//! Results from the disk and frames from other servers come first. Clients get a limited share of each
+//! iteration, so that a flood of requests can't delay consensus.
 
 use std::time::Duration;
 
@@ -51,8 +51,8 @@ impl IterationBudget {
         IterationBudget { first, ..IterationBudget::default() }
     }
 
-    /// Returns the iteration's next event, or `None` if none is ready or the budget is used up. The engine must
-    /// already have handled the previous event.
+    /// Returns the iteration's next event, or `None` if none is ready or the budget is used up. The engine
+    /// must already have handled the previous event.
     pub(crate) fn next(
         &mut self,
         host: &dyn Host,

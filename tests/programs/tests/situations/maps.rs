@@ -145,7 +145,7 @@ async fn a_slow_update_does_not_starve_beside_a_quick_one() -> Result {
             sleep(Duration::from_millis(100)).await;
         }
     });
-    // Each step of the slow update takes 400 ms, so it also outlasts its first turns.
+    // Each step of the slow update takes 400 ms, so it also outlasts its first reservations.
     let mut update = pin!(slow.update(&0, raise));
     for _ in 0..30 {
         if let Poll::Ready(updated) = update.as_mut().poll(&mut Context::from_waker(Waker::noop())) {

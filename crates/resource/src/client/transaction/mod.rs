@@ -44,8 +44,8 @@ impl Transaction {
         Self::default()
     }
 
-    /// Attaches an idempotency key to the commit, as [`Keyable`](crate::idempotency::Keyable) does for a single
-    /// command.
+    /// Attaches an idempotency key to the commit, as [`Keyable`](crate::idempotency::Keyable) does for a
+    /// single command.
     #[doc(hidden)]
     pub fn set_key(&self, request: &crate::client::idempotency::KeyedRequest) {
         self.draft.lock().keyed = Some(request.clone());

@@ -48,7 +48,7 @@ where
     }
 }
 
-/// The queue in which a client's conflicting closures wait in order, paired with the session that provides
+/// The queue in which a client's conflicting closures wait their turn, paired with the session that provides
 /// the clock.
 type Queue = OnceLock<(Arc<Updates>, Arc<dyn Session>)>;
 

@@ -147,8 +147,8 @@ impl Registry {
             .is_some_and(|keyed| keyed.command.is_none_or(|inner| self.admits(session, &inner)))
     }
 
-    /// Predicts how an encoded [`Keyed`] could affect the size of the state. Idempotency records count toward the memory
-    /// quota, but not toward the byte quota.
+    /// Predicts how an encoded [`Keyed`] could affect the size of the state. Idempotency records count toward
+    /// the memory quota, but not toward the byte quota.
     pub(crate) fn growth_by_keyed(&self, measure: Measure, session: SessionId, keyed: &[u8]) -> Growth {
         let Some(keyed) = Keyed::decode(keyed) else { return Growth::Stores };
         let is_repeat = self.state.idempotency.get(&keyed.key).is_some();

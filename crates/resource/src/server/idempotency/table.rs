@@ -18,8 +18,8 @@ use crate::wire::idempotency::{Hash, KEPT_FOR, MOST_BYTES};
 /// The number of bytes that each idempotency record is charged in addition to its note and response. This
 /// approximates the record's memory use.
 const RECORD_BYTES: usize = 224;
-/// The memory that an idempotency record uses beyond what [`IdempotencyRecord::bytes`] reports. We can't add this
-/// amount to that method, because changing its result would make servers diverge.
+/// The memory that an idempotency record uses beyond what [`IdempotencyRecord::bytes`] reports. We can't add
+/// this amount to that method, because changing its result would make servers diverge.
 const OVERHEAD_MEMORY: usize = 128;
 /// The memory that a record uses, not counting its note and response.
 pub(super) const RECORD_MEMORY: usize = RECORD_BYTES + OVERHEAD_MEMORY;
@@ -164,14 +164,14 @@ impl<'de> Visitor<'de> for Listed {
     type Value = IdempotencyRecords;
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("a list of records")
+        f.write_str("a list of idempotency records")
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<IdempotencyRecords, A::Error> {
         let mut records = IdempotencyRecords::default();
         while let Some(record) = list.next_element::<IdempotencyRecord>()? {
             if records.get(&record.key).is_some() {
-                return Err(A::Error::custom("a key has two records"));
+                return Err(A::Error::custom("a key has two idempotency records"));
             }
             records.add(Arc::new(record), 0);
         }

@@ -419,8 +419,8 @@ impl Model {
             let is_right = state.is_some_and(|state| (state == KindState::On) == is_on);
             return check!(invariant, is_right, "{kind} is {state:?} at {}", outcome.index);
         }
-        // Each server keeps its own snapshots and reservations for transactions (M17), and the reference has none. The
-        // programs check what they read from a snapshot.
+        // Each server keeps its own snapshots and reservations for transactions (M17), and the reference has
+        // none. The programs check what they read from a snapshot.
         let query = match &query[..] {
             [TRANSACTION_SUPPORT, TAKE_SNAPSHOT, reading @ ..] => &[&[READING], reading].concat().into(),
             [TRANSACTION_SUPPORT, ..] => return Ok(()),
@@ -435,8 +435,8 @@ impl Model {
         check!(invariant, is_right, "{query:?} got {outcome:?}, must be {expected:?}")
     }
 
-    /// Returns whether a server that lacks an operation of a query has refused a query at this index. Once the
-    /// instance is closed, its kind is unknown, and each earlier version counts.
+    /// Returns whether a server that lacks an operation of a query has refused a query at this index. Once
+    /// the instance is closed, its kind is unknown, and each earlier version counts.
     fn is_lacked(&self, session: SessionId, query: &Bytes, index: Index) -> bool {
         let needed = self.reference.registry.needs(session, query);
         let lacks = |version: &Version| {

@@ -78,8 +78,8 @@ pub(crate) struct Server {
     pub(crate) paused: u32,
     /// Time of the clock and true time when the process was paused, until its next step.
     pub(crate) asleep: Option<(LocalTime, Time)>,
-    /// Set if the last iteration began with a call that had returned just before a pause: the last entry that the
-    /// server stamped before the pause, and the true time of that.
+    /// Set if the last iteration began with a call that had returned just before a pause: the last entry that
+    /// the server stamped before the pause, and the true time of that.
     pub(crate) stamped_before_pause: Option<(Index, Time)>,
     /// Number of faults that stop the disk.
     pub(crate) hung: u32,
@@ -315,8 +315,8 @@ impl Server {
         }
     }
 
-    /// Whether other servers reach this one at `address`, which it has or had. Every other move is only a new name,
-    /// so the previous address still works until the next move.
+    /// Whether other servers reach this one at `address`, which it has or had. Every other move is only a new
+    /// name, so the previous address still works until the next move.
     pub(crate) fn is_reached_at(&self, address: &Address) -> bool {
         let is_renamed = (self.seed ^ self.number as u64 ^ u64::from(self.moves)) & 1 == 1;
         place_of(address)

@@ -86,14 +86,14 @@ async fn book(
             Ok(())
         });
         // A delay that outlasts the test would never be noted.
-        timeout(3 * SECOND, booking).await.expect("a turn delays others for less than 3 s")?;
+        timeout(3 * SECOND, booking).await.expect("a reservation delays others for less than 3 s")?;
         longest.set(longest.get().max(begun.elapsed()));
         sleep(20 * MS).await;
     }
 }
 
 #[tokio::test]
-async fn m17_a_slow_closure_gets_a_turn_that_delays_only_closures_at_its_keys() -> Result {
+async fn m17_a_slow_closure_gets_a_reservation_that_delays_only_closures_at_its_keys() -> Result {
     // The closure hangs for well over the three seconds for which it may delay others.
     let limit = Duration::from_secs(test_sizes::pick(6, 15));
     for hangs in [false, true] {
