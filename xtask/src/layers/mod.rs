@@ -53,7 +53,8 @@ const RESOURCE: &str = "bytes corosensei crc32c futures-core futures-lite future
 const FAMILY: &str = "futures-core imbl parking_lot postcard serde thiserror tokio";
 const COLLECTIONS: &str = "bytes croner futures-core futures-util imbl jiff metrics pin-project-lite postcard serde sha2 thiserror tokio tracing";
 const DRIVER: &str = "async-trait bytes bytesize crc32c crossbeam-channel metrics parking_lot rustix serde thiserror tokio tracing";
-const TLS: &str = "async-trait bytes encoding_rs metrics parking_lot rcgen rustls thiserror time tokio tracing x509-parser yasna";
+const TLS: &str =
+    "async-trait bytes encoding_rs metrics parking_lot rcgen rustls thiserror time tokio tracing x509-parser";
 const HTTP: &str = "axum base64 bytes futures-util hyper hyper-util jiff metrics parking_lot percent-encoding rustix serde serde_json socket2 strsim thiserror tokio tokio-rustls tower-service tracing utoipa utoipa-axum";
 const ETCD: &str = "axum base64 bytes futures-util http-body http-body-util metrics parking_lot prost serde serde_json thiserror tokio tonic tonic-prost tracing";
 const SERVICE: &str = "axum bytesize clap encoding_rs metrics-exporter-prometheus strsim thiserror tokio toml tower-service tracing";
