@@ -57,7 +57,6 @@ use self::events::Sequencer;
 pub use self::interface::{Input, Options, Output};
 use self::keep_alive::Contacts;
 use self::link::Link;
-#[doc(hidden)]
 use self::queries::{Queries, QueryRequest};
 use self::relay::SideLinks;
 use self::router::Router;
