@@ -29,10 +29,13 @@ pub(crate) fn run(
             | Benchmark::Http
             | Benchmark::HttpReaders
             | Benchmark::Tasks
+            | Benchmark::RateLimiter
             | Benchmark::Quota
     );
     if !has_options && !arguments.is_empty() {
-        return Err(usage("only peers, embedded, http, http-readers, tasks and quota take arguments"));
+        return Err(usage(
+            "only peers, embedded, http, http-readers, tasks, rate-limiter and quota take arguments",
+        ));
     }
     if baseline.is_some() && benchmark != Benchmark::Peers {
         return Err(usage("only peers can be compared with a baseline"));

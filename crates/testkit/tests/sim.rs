@@ -214,3 +214,30 @@ fn m14_right_copies_survive_in_a_built_in_kind_and_nothing_stops() {
 fn a_reply_that_a_restore_has_undone_binds_no_later_read() {
     check(Profile::Full, 171_000_080..171_000_081);
 }
+
+/// Ordinary seeds run the rate limiter's workload with all other faults. This plan makes sure that its checker
+/// sees several clients at the limit while leaders are killed.
+#[test]
+fn a_rate_limiter_keeps_its_bound_while_leaders_are_killed() {
+    let kill = |at| {
+        let crash = "Crash(victim: Leader(0), loss: Power, silent: false, armed: false, down: 300000)";
+        format!("(at: {at}, class: PowerCut, seed: 1, fault: {crash}),")
+    };
+    let faults = [1_500_000, 2_500_000, 3_500_000].map(kill).concat();
+    let settings = r#""servers": 3, "clients": 6, "server_sessions": 64, "handles": true, "current": false,
+        "versions": {"earlier": {"lock": 3, "map": 35}, "servers": 0}, "rate_limit": [10, 3], "think": 50000"#;
+    let mut close_calls = 0;
+    for seed in test_sizes::seeds(0..6) {
+        let head = format!("profile: Full, seed: {seed}, events: 1000, until: 5000000, rates: {{}}");
+        let plan: Plan = format!("({head}, settings: {{{settings}}}, faults: [{faults}])").parse().unwrap();
+        let report = sim::run_plan(&plan, Verbosity::Silent);
+        if let Some(violation) = report.violation {
+            panic!("{violation}\n{plan}");
+        }
+        assert_eq!(report.coverage.faults(sim::Class::PowerCut), 3, "seed {seed}");
+        close_calls += report.coverage.occurrences(sim::Situation::RateLimitReached);
+    }
+    if test_sizes::is_full() {
+        assert!(close_calls > 0, "three clients never reached the limit");
+    }
+}

@@ -13,6 +13,8 @@ pub(crate) enum Benchmark {
     HttpReaders,
     /// The task queue beside BullMQ on Redis
     Tasks,
+    /// The rate limiter beside `put`, and beside a limiter in Lua on Redis
+    RateLimiter,
     /// Pause of writes when the leader dies or freezes
     Failover,
     /// One lock, handed from one client to the next

@@ -48,6 +48,8 @@ enum Command {
     HttpReaders(peers::http::readers::Options),
     /// The task queue beside BullMQ on Redis
     Tasks(peers::tasks::Options),
+    /// The rate limiter beside `put`, and beside a limiter in Lua on Redis
+    RateLimiter(peers::rate_limiter::Options),
     /// Memory of servers at their quota, with the most wasteful data of each kind
     Quota(standalone::quota::Options),
     /// One member of the floor
@@ -90,6 +92,7 @@ fn run(arguments: Arguments) -> Result<End> {
         Command::Http(options) => peers::drive(peers::http::rates::run(&options))?,
         Command::HttpReaders(options) => peers::drive(peers::http::readers::run(&options))?,
         Command::Tasks(options) => peers::drive(peers::tasks::run(&options))?,
+        Command::RateLimiter(options) => peers::drive(peers::rate_limiter::run(&options))?,
         Command::Quota(options) => return harness::server::run(standalone::quota::run(&options)),
         Command::Floor(options) => peers::floor::run(&options)?,
         Command::Holders(options) => peers::drive(peers::crowd::holders::run(&options))?,

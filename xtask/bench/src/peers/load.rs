@@ -287,7 +287,7 @@ impl ClosedLoop {
     ///
     /// If the number of clients divides the number of workers, each worker keeps its client. Otherwise the
     /// clients take turns.
-    async fn run<C: Client, F: Future<Output = Result<()>> + Send + 'static>(
+    pub(super) async fn run<C: Send + Sync + 'static, F: Future<Output = Result<()>> + Send + 'static>(
         &self,
         clients: &[Arc<C>],
         operation: impl Fn(Arc<C>, usize) -> F + Clone + Send + 'static,

@@ -11,6 +11,8 @@ mod large;
 mod load;
 mod machine;
 mod outage;
+pub(crate) mod rate_limiter;
+mod redis;
 mod security;
 pub(crate) mod slow;
 mod system;

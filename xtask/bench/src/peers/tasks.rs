@@ -10,7 +10,6 @@ use atomix::{Atomix, QueueSettings};
 use harness::task::{Context as _, Result};
 use serde::Deserialize;
 use tempfile::TempDir;
-use tokio::net::TcpStream;
 use tokio::process::Command;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
@@ -18,9 +17,10 @@ use tokio::time::{sleep, timeout};
 use crate::measure::rounds::{median, ratios};
 use crate::measure::text::{self, cell, integer};
 use crate::measure::workers::{OPERATION_TIMEOUT, for_each};
-use crate::peers::cluster::{Cluster, free_port};
+use crate::peers::cluster::Cluster;
 use crate::peers::outage::ready;
-use crate::peers::system::{System, address};
+use crate::peers::redis::Redis;
+use crate::peers::system::System;
 use crate::peers::{client, machine};
 
 const PAYLOAD_BYTES: usize = 256;
@@ -116,7 +116,7 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
 }
 
 /// Runs a program, and returns what it has printed. Its errors go to the terminal.
-async fn output(command: &mut Command) -> Result<String> {
+pub(super) async fn output(command: &mut Command) -> Result<String> {
     let program = command.as_std().get_program().display().to_string();
     let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true).spawn();
     let output = child.context(format!("`{program}` can't start"))?.wait_with_output().await?;
@@ -129,21 +129,12 @@ fn payload() -> String {
 }
 
 async fn bullmq_round(package: &Path, options: &Options) -> Result<Measured> {
-    let folder = TempDir::with_prefix_in("redis-", &options.data)?;
-    let port = free_port()?;
-    let mut command = Command::new(&options.redis);
-    command.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", ""]);
-    command.args(["--appendonly", "yes", "--appendfsync", "always", "--dir"]).arg(folder.path());
-    let mut redis = command.stdout(Stdio::null()).kill_on_drop(true).spawn()?;
-    while TcpStream::connect(address(port)).await.is_err() {
-        ensure!(redis.try_wait()?.is_none(), "Redis has ended at its start");
-        sleep(PAUSE).await;
-    }
+    let mut redis = Redis::start(&options.redis, &options.data).await?;
     let plan = serde_json::json!({
-        "port": port, "payload": payload(), "backlogs": BACKLOGS, "starts": STARTS, "pause_ms": PAUSE.as_millis(),
+        "port": redis.port, "payload": payload(), "backlogs": BACKLOGS, "starts": STARTS, "pause_ms": PAUSE.as_millis(),
     });
     let printed = output(Command::new("node").arg(package.join("round.js")).arg(plan.to_string())).await?;
-    redis.kill().await?;
+    redis.process.kill().await?;
     Ok(serde_json::from_str(&printed)?)
 }
 

@@ -273,6 +273,8 @@ situations! {
     ExpiryPostponedByStorm "expiry postponed by a reconnect storm" FULL;
     /// A program with real handles dropped all guards, and no lock was left behind.
     HandlesLeft "program with handles gone, nothing left" FULL;
+    /// Three clients together came within one permit of a rate limiter's bound.
+    RateLimitReached "rate limit reached by three clients" FULL;
 }
 
 /// An operation or an event of a kind of resource.
@@ -285,7 +287,7 @@ pub(crate) enum Use {
 }
 
 /// Number of event variants of each kind. Situations cover the kinds of the first release.
-const EVENTS: [(&str, u8); 14] = [
+const EVENTS: [(&str, u8); 15] = [
     ("std/barrier", 1),
     // Workloads never delete it.
     ("std/bus", 1),
@@ -301,6 +303,7 @@ const EVENTS: [(&str, u8); 14] = [
     ("std/map", 5),
     // Workloads never delete it.
     ("std/queue", 3),
+    ("std/rate-limiter", 1),
     ("std/semaphore", 2),
     // Revocations, removals and deletions are too rare to meet a change of leader in each batch.
     ("std/shards", 3),

@@ -25,7 +25,7 @@ use crate::sim::checks::{Check, Failure, Invariant, panic_message};
 use crate::sim::devices::network::{ConnectionId, Node, Reach, Signal};
 use crate::sim::faults::Class;
 use crate::sim::faults::divergence::Divergence;
-use crate::sim::run::coverage::Coverage;
+use crate::sim::run::coverage::{Coverage, Situation};
 use crate::sim::run::plan::{Options, Plan};
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::mix;
@@ -164,6 +164,7 @@ fn run_once(seed: u64, options: &Options, details_from: Time) -> Report {
     for situation in &world.history.situations {
         world.coverage.count(*situation, 1);
     }
+    world.coverage.count(Situation::RateLimitReached, world.workload.results.lock().permits.close_calls);
     world.coverage.faults_of(Class::MessageLoss, world.network.delayed);
     let violation = ended.err().map(|Failure { invariant, detail, subject }| {
         let circumstances = circumstances::describe(&world, subject);

@@ -111,6 +111,9 @@ pub(crate) struct Additions {
     /// The number from which a new cluster starts by its leader's clock. Zero if the servers can't skip.
     #[serde(default)]
     pub(crate) clock_number: u64,
+    /// The permits per second and the burst of the rate limiter's workload. Zero if clients don't run it.
+    #[serde(default)]
+    pub(crate) rate_limit: (u64, u64),
 }
 
 impl Additions {
@@ -127,6 +130,7 @@ impl Additions {
             outcome_wait: if r.chance(0.3) { r.range(500, 5_000) * MILLISECOND } else { 0 },
             // With a small skip, the numbers overlap the log indexes, so mixing them up has other effects.
             clock_number: r.pick(&[0, 1, 32_000_000_000, 32_000_000_000]).unwrap_or(0),
+            rate_limit: if r.chance(0.5) { (r.scale(2, 40), r.range(1, 6)) } else { (0, 0) },
         }
     }
 }

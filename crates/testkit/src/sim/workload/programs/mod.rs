@@ -19,6 +19,7 @@ mod map;
 mod own_data;
 mod permits;
 mod queue;
+mod rate_limiter;
 mod revocation;
 mod shards;
 mod tasks;
@@ -146,6 +147,7 @@ pub(crate) struct SharedResults {
     rounds: BTreeMap<Index, bool>,
     bus: bus_calls::Network,
     keys: idempotency::Keys,
+    pub(crate) permits: rate_limiter::Ledger,
     /// The sessions that an operator may end.
     sessions: BTreeSet<SessionId>,
     /// Whether operators revoke no more grants, and end no more sessions.
@@ -160,6 +162,7 @@ impl SharedResults {
         self.rounds.clear();
         self.runs.clear();
         self.keys.restored();
+        self.permits.restored();
     }
 }
 
@@ -250,6 +253,12 @@ pub(crate) fn start(settings: &Settings, mut user: impl FnMut() -> User) -> Vec<
     tasks.push(user().repeat(User::intervene));
     tasks.extend(settings.demand.current.then(|| user().repeat(User::transact)));
     tasks.extend(settings.demand.current.then(|| user().repeat(User::repeat_writes)));
+    // These come last, so that the other workloads get the same random numbers in plans without them.
+    if settings.additions.rate_limit.0 > 0 {
+        let client = user().random.next();
+        let limited = |_| user().repeat(async move |user| user.use_rate_limiter(client).await);
+        tasks.extend((0..rate_limiter::CALLERS).map(limited));
+    }
     tasks
 }
 
