@@ -6,12 +6,13 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use atomix_coordination::DistributedLock;
-use atomix_resource::Ttl;
 use atomix_resource::idempotency::{Finding, Keyable, KeyedRequest};
+use atomix_resource::{ResourceHandle, Ttl};
 use serde::Deserialize;
 
 use super::slow::Slow;
 use super::*;
+use crate::map::table::Table;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -286,6 +287,21 @@ fn a_stale_fence_rejects_only_its_own_updates() {
     let outcomes = scene.finish(&mut callers);
     assert!(outcomes[1..3].iter().all(|outcome| matches!(outcome, Err(MapError::Fenced(_)))), "{outcomes:?}");
     assert_eq!(scene.written(), [9, 91, 914]);
+}
+
+#[test]
+fn the_fence_of_an_underlying_handle_is_not_bypassed() {
+    let mut scene = Scene::new();
+    let lock = ready(DistributedLock::open(&scene.loopback.session(), "/lock")).unwrap();
+    let opening = Handle::<Table>::open(&scene.slow.session(), "/map", &(), Sharing::Shared);
+    let table = scene.slow.ready(opening).unwrap();
+    let stale = Map::from_handle(table.fenced(&ready(lock.lock()).unwrap()));
+    let _guard = ready(lock.lock()).unwrap();
+    let plain = &scene.map;
+    let mut callers = [(plain, 1), (&stale, 2), (plain, 3)].map(|(map, n)| Caller::append(map, n));
+    let outcomes = scene.finish(&mut callers);
+    assert!(outcomes[1].is_err(), "{outcomes:?}");
+    assert_eq!(scene.written(), [1, 13]);
 }
 
 #[test]

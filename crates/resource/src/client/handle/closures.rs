@@ -29,11 +29,13 @@ impl<R: Resource> Handle<R> {
     /// Returns where this handle sends its commands, or `None` if an update must not share its write with
     /// other callers.
     ///
-    /// A write can't be shared if it belongs to one caller, because it has an idempotency key or counts as a
-    /// write by an enclosing closure. The same applies if the handle declines or delays its writes.
+    /// A write can't be shared if it belongs to one caller, because it has an idempotency key, is fenced by
+    /// this handle itself, or counts as a write by an enclosing closure. The same applies if the handle
+    /// declines or delays its writes.
     pub(crate) fn route_of_shared_writes(&self) -> Option<Route> {
         let instance = self.open_instance();
-        let is_personal = self.is_keyed() || self.enclosing().logs().next().is_some();
+        let is_personal =
+            self.is_keyed() || self.fence().is_some() || self.enclosing().logs().next().is_some();
         let is_usable =
             !self.has_foreign_guard() && instance.absence.is_none() && instance.deferred.is_none();
         let is_recovering = matches!(self.untyped.instance_ref, InstanceRef::Recovering(_));
