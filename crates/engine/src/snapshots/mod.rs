@@ -3,6 +3,7 @@
 //! Either kind is first written and then *published*, which durably makes it the newest snapshot in storage.
 //! A received snapshot is then loaded to replace the state.
 
+mod acl;
 pub(crate) mod backups;
 pub(crate) mod last_backup;
 mod reclaiming;
@@ -17,6 +18,7 @@ use atomix_session::RestoreError;
 use atomix_session::table::HistoryScan;
 use bytes::Bytes;
 
+use self::acl::AclChanges;
 use self::backups::Backups;
 use self::reclaiming::Reclaiming;
 use crate::disk::repair;
@@ -79,6 +81,7 @@ pub(crate) struct Snapshots {
     retry_at: Option<LocalTime>,
     reclaiming: Reclaiming,
     backups: Backups,
+    acl: AclChanges,
 }
 
 impl Snapshots {
@@ -111,12 +114,11 @@ impl Snapshots {
 
     pub(crate) fn next_deadline(&self, node: &Node) -> Option<LocalTime> {
         let resend = if let Work::Unreadable(_, until) = self.work { Some(until) } else { None };
-        let all = self
-            .reclaiming
-            .deadlines()
-            .into_iter()
-            .chain(self.backups.deadlines())
-            .chain([self.retry_at, resend]);
+        let all = self.reclaiming.deadlines().into_iter().chain(self.backups.deadlines()).chain([
+            self.retry_at,
+            resend,
+            self.acl.due_at,
+        ]);
         all.flatten().filter(|at| *at > node.now).min()
     }
 
@@ -140,7 +142,7 @@ impl Snapshots {
         let applied = raft.applied_index();
         let wanted =
             |(index, until): (Index, LocalTime)| node.now < until && newest < index && index <= applied;
-        let is_wanted = self.wanted.is_some_and(wanted) || has_acl_change_in_log(node, state);
+        let is_wanted = self.acl.observe(node, state) || self.wanted.is_some_and(wanted);
         let log_bytes = raft.bytes_since_snapshot();
         // Don't start a snapshot to reclaim space while a backup is actively reading, even if the disk is
         // full.
@@ -180,6 +182,7 @@ impl Snapshots {
         );
         self.work = Work::Taking(meta.last);
         self.reclaiming.on_begun(node);
+        self.acl.on_begun(node);
         node.disk.repair.on_snapshot_begun();
         let source = node.table.get(state).snapshot(node.machine.get(state));
         node.push(Output::TakeSnapshot(meta, source));
@@ -193,9 +196,8 @@ impl Snapshots {
         let Some(state) = node.has_state() else {
             return !node.call_watch.hangs();
         };
-        let is_needed = has_panic_in_log(node, state)
-            || has_acl_change_in_log(node, state)
-            || node.disk.repair.is_pending();
+        let is_needed =
+            has_panic_in_log(node, state) || self.acl.is_owed(node, state) || node.disk.repair.is_pending();
         is_needed && self.can_be_written() && !node.disk.full
     }
 
@@ -299,6 +301,7 @@ impl Snapshots {
                 }
                 compact(node);
                 self.reclaiming.on_published(node, size);
+                self.acl.on_published(node, size);
                 repair::on_published(node, last.index);
                 // Write the received chunks that were held back while this snapshot was being published.
                 for chunk in core::mem::take(&mut self.held) {
@@ -404,14 +407,6 @@ fn has_panic_in_log(node: &mut Node, state: HasState) -> bool {
     node.raft
         .as_ref()
         .is_some_and(|raft| raft.snapshot_index() < panicked && panicked <= raft.applied_index())
-}
-
-/// Returns whether the ACL changed at an entry that no snapshot covers yet (A1). A restarted server only
-/// applies its log once there is a leader, so until then it checks clients against the ACL in its snapshot.
-fn has_acl_change_in_log(node: &Node, state: HasState) -> bool {
-    let (Some(raft), Some(access)) = (&node.raft, node.access()) else { return false };
-    let changed = node.table.get(state).index_of(access.version());
-    raft.snapshot_index() < changed && changed <= raft.applied_index()
 }
 
 /// If a log entry made a resource panic, discards the log up to and including that entry as soon as a

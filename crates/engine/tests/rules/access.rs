@@ -248,6 +248,28 @@ fn a1_without_rules_tls_still_needs_a_certificate_or_a_token() {
 }
 
 #[test]
+fn a1_changes_to_the_acl_share_a_snapshot_but_the_first_rule_does_not_wait() {
+    let (mut world, permissions) = World::without_rules(1, |_| ());
+    // The state grows to more than 200 KB, so the pause after a snapshot is more than 200 ms.
+    for number in 0..1000 {
+        world.open(permissions.client, Long::KIND, &format!("/{number:0200}"));
+    }
+    let snapshots_after = |world: &mut World, milliseconds| {
+        world.run(Duration::from_millis(milliseconds));
+        world.status(world.leader().expect("a leader")).counters.snapshots_taken
+    };
+    world.add_token(permissions, "team");
+    assert_eq!(snapshots_after(&mut world, 30), 1);
+    world.permit(permissions, "operator", Right::Manage, "/");
+    assert_eq!(snapshots_after(&mut world, 30), 2);
+    for _ in 0..5 {
+        world.add_token(permissions, "team");
+    }
+    assert_eq!(snapshots_after(&mut world, 30), 2);
+    assert_eq!(snapshots_after(&mut world, 10_000), 3);
+}
+
+#[test]
 fn a1_a_superuser_needs_no_rule() {
     let (mut world, _) = World::with_rules(1, |options| options.superusers = vec!["anonymous".into()]);
     let client = world.client(None);
