@@ -13,16 +13,18 @@ until_it_prints() {
 # Prints a field of the JSON in the standard input.
 field() { sed -E 's/.*"'$1'":"?([^",}]*).*/\1/'; }
 
+# A change to the ACL takes a snapshot, so the early half adds the rules for both halves.
 rules() {
-    if [ $HALF = early ]; then
-        atomix permit token add operator >"$RELEASE/operator.token" 2>/dev/null
-        export ATOMIX_TOKEN_FILE=$RELEASE/operator.token
-        atomix permit add operator manage / --and anonymous write /.atomix/etcd 2>/dev/null
-        atomix map put /private/map a b
-    fi
-    atomix permit add anonymous write,own $at
-    atomix permit token add reader-$HALF 2>/dev/null
-    atomix permit add reader-$HALF read $at/text
+    if [ $HALF = late ]; then return; fi
+    atomix permit token add operator >"$RELEASE/operator.token" 2>/dev/null
+    export ATOMIX_TOKEN_FILE=$RELEASE/operator.token
+    atomix permit add operator manage / --and anonymous write /.atomix/etcd 2>/dev/null
+    atomix map put /private/map a b
+    for half in early late; do
+        atomix permit add anonymous write,own /$half
+        atomix permit token add reader-$half 2>/dev/null
+        atomix permit add reader-$half read /$half/text
+    done
 }
 
 # A learner joins, and is removed. The cluster records its directory, because it has started from seeds in between.
