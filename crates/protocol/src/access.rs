@@ -220,3 +220,10 @@ pub enum Denial {
     )]
     NotAMember,
 }
+
+impl Denial {
+    /// How a server ends a rejection that it sends instead of a denial, because its ACL may be outdated (A2).
+    // HTTP gateways match on this text, so never reword it.
+    #[doc(hidden)]
+    pub const UNCONFIRMED: &str = "this server's access rules may be out of date";
+}

@@ -292,9 +292,7 @@ pub(crate) fn deny(node: &mut Node, id: LinkId, denial: Denial) {
     let Some(link) = node.links.link(id) else { return };
     let is_greeting = matches!(link.stage, LinkStage::Greeting);
     let is_sure = matches!(denial, Denial::Limit(_)) || node.is_current();
-    // HTTP gateways match on the end of this text, so never reword it.
-    let detail =
-        format!("{denial}{}", if is_sure { "" } else { "; this server's access rules may be out of date" });
+    let detail = format!("{denial}; {}", Denial::UNCONFIRMED);
     if is_sure {
         node.respond(id, ClientResponse::Denied(denial));
         node.close(id);

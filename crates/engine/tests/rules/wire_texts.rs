@@ -56,6 +56,16 @@ fn the_refusal_of_a_clone() {
     assert!(refusal.ends_with("uses this data directory's identity"), "{refusal}");
 }
 
+#[test]
+fn the_refusal_of_a_client_by_a_server_without_a_leader() {
+    let mut server = SingleServer::member(3);
+    let link = server.accept();
+    server.step(Input::Identified(link, Origin::new(Some("atomix://test/anonymous"), "host:1")));
+    server.hear(link, &Frame::Hello(client(None)));
+    let refusal = refusal_in(&server.sent(link));
+    assert!(refusal.ends_with("; this server's access rules may be out of date"), "{refusal}");
+}
+
 /// Opens connections that send no handshake, and returns the first refusal.
 fn refusal_at(limit: Limit) -> String {
     let mut server =

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix::guests::Guest;
-use atomix::{Address, Error, MemberKind, Status, Transport, cluster_status_over, with_relays};
+use atomix::{Address, Denial, Error, MemberKind, Status, Transport, cluster_status_over, with_relays};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout_at};
@@ -20,8 +20,6 @@ use crate::problem::{Code, Problem, Reason};
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the other servers have to object after a server that may be behind has accepted a caller.
 const OBJECTION_TIMEOUT: Duration = Duration::from_millis(500);
-/// How a server ends a rejection when it isn't in contact with a leader (A2). The protocol has no code for it.
-const UNSURE: &str = "this server's access rules may be out of date";
 
 pub(super) enum Verdict {
     Accepted,
@@ -56,7 +54,9 @@ pub(super) async fn check(guest: &Guest, transport: &Arc<dyn Transport>, servers
                 deadline = deadline.min(Instant::now() + OBJECTION_TIMEOUT);
             }
             Err(denial @ Error::Denied(_)) => return Verdict::Rejected(denial.into()),
-            Err(Error::Unreachable { reason, .. }) if reason.contains(UNSURE) => is_doubted = true,
+            Err(Error::Unreachable { reason, .. }) if reason.contains(Denial::UNCONFIRMED) => {
+                is_doubted = true
+            }
             Err(error) => failure = error,
         }
     }
@@ -80,8 +80,8 @@ fn unconfirmed(guest: &Guest) -> Problem {
              tokens that they already have, so check that you sent the right one, and retry shortly"
         }
         _ => {
-            "the cluster has ACL rules, and its servers can't confirm your permissions while they have no \
-             leader: use an access token, or retry shortly"
+            "the servers can't confirm your permissions while they have no leader: use an access token, or \
+             retry shortly"
         }
     };
     Problem::new(Code::Unavailable, detail).because(Reason::CredentialsUnconfirmed)
