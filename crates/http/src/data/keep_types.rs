@@ -7,6 +7,7 @@
 //! removed or reordered elements. It therefore takes the types of the stored elements that fit it best. If
 //! those disagree about a type that JSON doesn't have, the edit is rejected.
 
+use std::cell::Cell;
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use atomix::json::is_lossy;
@@ -21,6 +22,10 @@ use crate::request::Condition;
 const MAX_SHAPES: usize = 64;
 /// The length of the longest list that may be a tuple.
 const MAX_TUPLE: usize = 16;
+/// An edit is rejected if converting it takes more than `BASE_WORK` plus `WORK_FACTOR` times the weight of
+/// both values. Without a limit, the comparisons could take quadratic or even exponential time.
+const BASE_WORK: usize = 200_000;
+const WORK_FACTOR: usize = 32;
 
 /// Returns the value to write in place of `stored`.
 ///
@@ -33,18 +38,52 @@ pub(super) fn replacing(stored: Option<Versioned<Any>>, edited: &Any, condition:
         Condition::Version(expected) => version.index() == expected,
     };
     match stored.filter(|stored| holds(stored.version)) {
-        Some(stored) => conform(edited, &stored.value, "the value", &mut 0),
+        Some(stored) => convert(edited, &stored.value),
         None => Ok(edited.clone()),
+    }
+}
+
+/// Converts a whole value within a budget.
+fn convert(new: &Any, old: &Any) -> Result<Any> {
+    let budget = Budget(Cell::new(Some(BASE_WORK + WORK_FACTOR * (weight(new) + weight(old)))));
+    let converted = conform(new, old, "the value", &mut 0, &budget);
+    // A comparison that ran out of budget looks like a mismatch to its caller, so the result may be wrong.
+    budget.spend(&[]).and(converted)
+}
+
+/// The work that a conversion may still do, or `None` once it has done too much.
+struct Budget(Cell<Option<usize>>);
+
+impl Budget {
+    fn spend(&self, values: &[&Any]) -> Result<()> {
+        let cost = || values.iter().copied().map(weight).sum();
+        self.0.set(self.0.get().and_then(|left| left.checked_sub(cost())));
+        let detail = "nothing was written because the edit is too complex to match with the stored types: \
+            change fewer elements at a time";
+        self.0.get().map(drop).ok_or_else(|| Problem::new(Code::Refused, detail))
+    }
+}
+
+/// Estimates the work of visiting every part of a value once.
+fn weight(value: &Any) -> usize {
+    1 + match value {
+        Any::List(elements) => elements.iter().map(weight).sum(),
+        Any::Map(entries) => entries.iter().map(|(key, value)| weight(key) + weight(value)).sum(),
+        Any::Some(inner) => weight(inner),
+        Any::Bytes(bytes) => bytes.len(),
+        Any::Text(text) => text.len() / 16,
+        _ => 0,
     }
 }
 
 /// Converts `new` to the types of `old`. `place` describes this part of the value in error messages.
 ///
 /// `untyped` counts the parts of `new` for which `old` has no type, such as those that replace a `null`.
-fn conform(new: &Any, old: &Any, place: &str, untyped: &mut usize) -> Result<Any> {
+fn conform(new: &Any, old: &Any, place: &str, untyped: &mut usize, budget: &Budget) -> Result<Any> {
+    budget.spend(&[new, old])?;
     let converted = match (new, old) {
-        (Any::List(new), Any::List(old)) => return conform_list(new, old, place, untyped),
-        (Any::Map(new), Any::Map(old)) => return conform_map(new, old, untyped),
+        (Any::List(new), Any::List(old)) => return conform_list(new, old, place, untyped, budget),
+        (Any::Map(new), Any::Map(old)) => return conform_map(new, old, untyped, budget),
         // Only a tag can produce such a value, so the caller chose its type.
         _ if is_lossy(new) => Some(new.clone()),
         _ if new.to_string() == old.to_string() => Some(old.clone()),
@@ -80,7 +119,7 @@ fn without_type(new: &Any, untyped: &mut usize) -> Any {
 }
 
 /// Converts a list. An element that is unchanged or only moved keeps its stored form.
-fn conform_list(new: &[Any], old: &[Any], place: &str, untyped: &mut usize) -> Result<Any> {
+fn conform_list(new: &[Any], old: &[Any], place: &str, untyped: &mut usize, budget: &Budget) -> Result<Any> {
     let place = format!("an element of {place}");
     let [new_json, old_json] = [new, old].map(|list| Vec::from_iter(list.iter().map(Any::to_string)));
     let mut by_json = HashMap::<&str, Examples<'_>>::new();
@@ -94,18 +133,18 @@ fn conform_list(new: &[Any], old: &[Any], place: &str, untyped: &mut usize) -> R
     let elements = new.iter().zip(&new_json).enumerate().map(|(index, (element, json))| {
         if is_in_place {
             let mut missing = 0;
-            let converted = conform(element, &old[index], &place, &mut missing)?;
+            let converted = conform(element, &old[index], &place, &mut missing, budget)?;
             if missing == 0 || !examples.is_lossy {
                 *untyped += missing;
                 return Ok(converted);
             }
         }
-        by_json.get(&**json).unwrap_or(&examples).conform(element, &place, untyped)
+        by_json.get(&**json).unwrap_or(&examples).conform(element, &place, untyped, budget)
     });
     elements.collect::<Result<_>>().map(Any::List)
 }
 
-fn conform_map(new: &[(Any, Any)], old: &[(Any, Any)], untyped: &mut usize) -> Result<Any> {
+fn conform_map(new: &[(Any, Any)], old: &[(Any, Any)], untyped: &mut usize, budget: &Budget) -> Result<Any> {
     let by_name: HashMap<String, &(Any, Any)> =
         old.iter().map(|entry| (field_name(&entry.0), entry)).collect();
     // A struct's field names are always strings. If none of the stored keys is a string, the value must be a
@@ -119,19 +158,22 @@ fn conform_map(new: &[(Any, Any)], old: &[(Any, Any)], untyped: &mut usize) -> R
         let name = field_name(key);
         let place = format!("the field `{}`", brief(&name));
         if let Some((key, old)) = by_name.get(&name) {
-            return Ok((key.clone(), conform(value, old, &place, untyped)?));
+            return Ok((key.clone(), conform(value, old, &place, untyped, budget)?));
         }
         if let Some((old_key, _)) = old_key {
             let key = serde_json::from_str(&name).map_or_else(|_| key.clone(), |crate::json::Data(key)| key);
-            return Ok((conform(&key, old_key, "a key", untyped)?, values.conform(value, &place, untyped)?));
+            return Ok((
+                conform(&key, old_key, "a key", untyped, budget)?,
+                values.conform(value, &place, untyped, budget)?,
+            ));
         }
         // A new string key may be a renamed one, or belong to a map whose values all have the same type.
         // Otherwise, it is a new field, which can have any type.
         let similar = if values.shapes.len() == 1 { &values } else { &removed };
-        let fits = |old: &&Any| conform(value, old, &place, &mut 0).is_ok();
+        let fits = |old: &&Any| conform(value, old, &place, &mut 0, budget).is_ok();
         *untyped += 1;
         if similar.is_lossy && similar.values.iter().any(fits) {
-            return Ok((key.clone(), similar.conform(value, &place, untyped)?));
+            return Ok((key.clone(), similar.conform(value, &place, untyped, budget)?));
         }
         Ok((key.clone(), value.clone()))
     });
@@ -161,11 +203,11 @@ impl<'a> Examples<'a> {
     }
 
     /// Converts `new` to the types of the examples that leave the fewest of its parts without a type.
-    fn conform(&self, new: &Any, place: &str, untyped: &mut usize) -> Result<Any> {
+    fn conform(&self, new: &Any, place: &str, untyped: &mut usize, budget: &Budget) -> Result<Any> {
         let (mut fitting, mut mismatch) = (Vec::new(), None);
         for old in &self.values {
             let mut missing = 0;
-            match conform(new, old, place, &mut missing) {
+            match conform(new, old, place, &mut missing, budget) {
                 Ok(converted) => fitting.push((missing, converted)),
                 Err(problem) => mismatch = Some(problem),
             }
@@ -251,7 +293,7 @@ mod tests {
     }
 
     fn edit(old: &Any, text: &str) -> Result<Any> {
-        conform(&json(text), old, "the value", &mut 0)
+        convert(&json(text), old)
     }
 
     fn numbered(entries: &[(u128, f32)]) -> Any {
@@ -327,6 +369,28 @@ mod tests {
         ];
         for (old, text, expected) in cases {
             assert_eq!(edit(&Any::List(old), text).unwrap(), Any::List(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn only_an_edit_that_would_take_too_long_is_rejected() {
+        let bytes = || Any::Bytes(vec![1].into());
+        let list = |count: usize, element: &str| format!("[{}]", vec![element; count].join(","));
+        let long = Any::List(vec![bytes(); 20_000]);
+        assert_eq!(
+            edit(&long, &list(19_999, "[2]")).unwrap(),
+            Any::List(vec![Any::Bytes(vec![2].into()); 19_999])
+        );
+        // Every new element is compared with the one long element.
+        let wide = (Any::List(vec![Any::List(vec![bytes(); 2000])]), list(2000, "[]"));
+        // Every level is converted twice, first by position and then by example.
+        let deep = (0..50)
+            .fold((Any::List(vec![bytes(), json("[]")]), "[[1],[{}]]".to_owned()), |(old, new), _| {
+                (Any::List(vec![old]), format!("[{new}]"))
+            });
+        for (old, text) in [wide, deep] {
+            let detail = edit(&old, &text).map_or_else(|problem| problem.detail, |_| "converted".into());
+            assert!(detail.contains("too complex"), "{detail}");
         }
     }
 
