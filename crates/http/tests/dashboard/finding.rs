@@ -64,6 +64,11 @@ async fn among_many_queues_those_in_trouble_come_first_and_the_tasks_remain_on_s
     let browser = Browser::open(&http, "/#/tasks").await;
     let listed = "all('.queues a').map((link) => link.querySelector('bdi').textContent).join()";
     browser.until(&format!("{listed}.startsWith('/q/119,/q/117,/q/118,/q/000')")).await;
+    // The queue that is selected by default must be in the folder.
+    for (folder, queue) in [("/q/005", "/q/005"), ("/", "/q/119")] {
+        browser.go(&format!("#/tasks?folder={folder}")).await;
+        browser.until(&format!("$('h2')?.textContent === '{queue}'")).await;
+    }
     for (width, queue) in [(1280, "/q/090"), (400, "/q/091")] {
         browser.set_width(width).await;
         browser.click(&format!(".queues [href$='={queue}']")).await;

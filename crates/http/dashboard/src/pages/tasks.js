@@ -21,7 +21,7 @@ import {
   table,
 } from "../parts/blocks.js";
 import { paragraph, text, visible } from "../parts/text.js";
-import { fullPath, here } from "../route.js";
+import { folder, fullPath, here } from "../route.js";
 import { askToDiscardAll, askToPause, askToResume, askToReviveAll } from "./queue_actions.js";
 import { queueList, useQueueRows, useQueues } from "./queue_list.js";
 import { clockTime, moment, taskItem } from "./task.js";
@@ -38,7 +38,7 @@ const PAGE = 25;
 export function tasks(params) {
   const poll = useQueues();
   const rows = useQueueRows(poll.data?.queues ?? []);
-  const state = useState("queues", { first: /** @type {string | undefined} */ (undefined) });
+  const state = useState(`queues ${folder()}`, { first: /** @type {string | undefined} */ (undefined) });
   // Remember the default selection, so that a change in the order doesn't replace the queue being viewed.
   state.first ??= rows[0]?.queue.path;
   const chosen = params.get("path");
