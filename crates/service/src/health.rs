@@ -23,6 +23,9 @@ const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 const SECONDS: &[f64] = &[
     1e-4, 2.5e-4, 5e-4, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1., 2.5, 5., 10., 30., 60.,
 ];
+/// The buckets for the run times and queueing times of tasks, which can be as long as a day.
+const TASK_SECONDS: &[f64] =
+    &[0.005, 0.025, 0.1, 0.25, 0.5, 1., 2.5, 5., 10., 30., 60., 120., 300., 900., 3600., 14_400., 86_400.];
 
 /// The process's metrics recorder, once `Health::record` has installed it. Remains unset if the application
 /// installed its own recorder first.
@@ -68,6 +71,7 @@ impl Health {
         }
         let metrics = PrometheusBuilder::new()
             .set_buckets_for_metric(Matcher::Suffix("_seconds".into()), SECONDS)
+            .and_then(|it| it.set_buckets_for_metric(Matcher::Prefix("atomix_worker_".into()), TASK_SECONDS))
             .and_then(PrometheusBuilder::install_recorder)
             .map_err(io::Error::other)?;
         Replica::queue_export().enable();
