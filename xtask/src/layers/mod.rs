@@ -1,6 +1,6 @@
 //! `cargo xtask layers`: enforces the boundaries between the crates.
 //!
-//! [`TABLE`] is a copy of the crate tables in docs/internals/architecture.md. The task checks:
+//! [`TABLE`] lists what each crate may depend on. The task checks:
 //!
 //! - The normal and build dependencies between our crates.
 //! - The third-party crates and tokio features used by crates that must remain free of I/O or small.

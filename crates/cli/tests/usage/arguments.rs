@@ -53,7 +53,7 @@ async fn help_has_examples() {
 #[tokio::test]
 async fn each_way_to_ask_for_help_lists_the_commands_in_groups() {
     let help = run(&["--help"]).await.out;
-    assert!(help.contains("\nCoordination:\n  lock         Runs a command while holding a lock"), "{help}");
+    assert!(help.contains("\nCoordination:\n  lock          Runs a command while holding a lock"), "{help}");
     assert_eq!(run(&["-h"]).await.out, help);
     assert_eq!(run(&["help"]).await.out, help);
     assert_eq!(run(&[]).await.err, help);

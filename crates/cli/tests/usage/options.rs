@@ -82,6 +82,7 @@ fn arguments(name: &str, usage: &str) -> String {
         "PATH" | "PREFIX" => format!("/{}", name.split(' ').next().unwrap_or_default()),
         "COMMAND" => "true".into(),
         "RIGHTS" => "read".into(),
+        "NUMBER/PERIOD" => "10/s".into(),
         "FILE" if name == "import" => "export.jsonl".into(),
         "FILE" => "file".into(),
         "HOST:PORT" | "SOURCE" => "127.0.0.1:1".into(),

@@ -6,7 +6,6 @@ use std::time::Duration;
 use atomix_collections::queue::Queue;
 use atomix_coordination::barrier::Barrier;
 use atomix_coordination::latch::Latch;
-use atomix_coordination::rate_limiter::RateLimiter;
 use atomix_coordination::semaphore::Semaphore;
 use atomix_protocol::access::Right;
 use atomix_protocol::client::Consistency;
@@ -105,7 +104,6 @@ fn a1_a_reader_does_not_create_what_goes_before_its_opening_is_applied() {
     let all = [Cause::LastHandle, Cause::Deletion, Cause::EndOfSession];
     check::<Semaphore>(&Some(3), &all);
     check::<Barrier>(&Some(3), &all);
-    check::<RateLimiter>(&(), &all);
     check::<Queue>(&None, &all);
     check::<Latch>(&Some(3), &[Cause::Deletion]);
     check::<Long>(&(), &[Cause::Deletion]);

@@ -37,7 +37,7 @@ class RateLimiter(Handle):
 
     Get a handle with `Client.rate_limiter`. Each key has a bucket that holds `burst` permits, starts full,
     and refills evenly at `limit` permits per `period`. In any interval, a key therefore gets at most `burst`
-    permits plus those that were refilled. To stay within a strict limit, such as a partner's, use `burst=1`.
+    permits plus those that were refilled. If a partner's limit is strict, keep `limit + burst` within it.
 
     The limiter uses the cluster's time, so your machines' clocks don't matter. It doesn't store the rate,
     which is sent with each call, and it forgets a key once its bucket is full again.

@@ -36,7 +36,7 @@ const EXEMPT: &[(&str, &str)] = &[
         "*::path DistributedShelf::operations *::valid_for *::loss *::is_not_done *::is_unknown Unreadable::* LockGuard::token Leadership::epoch Taken::attempts \
          Taken::returned GroupMember::id GroupMember::status Request::message MapView::len MapView::is_empty Atomix::states \
          *::end MapView::mark_unchanged Request::is_abandoned StreamItem::value Atomix::retries Atomix::session_end \
-         TakenTask::attempt Attempt::id Attempt::number Attempt::is_last Attempt::key Attempt::tick Attempt::is_stopping \
+         TakenTask::attempt TakenTask::span Attempt::id Attempt::number Attempt::is_last Attempt::key Attempt::tick Attempt::is_stopping \
          Attempt::is_suspect Attempt::group Attempt::header Attempt::headers DistributedTaskQueue::note_outlived \
          Atomix::missing_right Atomix::granted_session_timeout",
     ),
@@ -65,6 +65,7 @@ const EXEMPT: &[(&str, &str)] = &[
         "TaskQueueWithin::done_for_caller",
     ),
     ("only reads or converts the result of a commit", "Deferred::is_ready Deferred::and_then"),
+    ("is a read for gateways, so the tests of the HTTP API have it", "DistributedTaskQueue::waited_ms"),
     ("is a part of the row of `Worker::run_until`", "Attempt::stopping"),
     ("only sends what `Worker::run_until` sends when it stops", "DistributedTaskQueue::note_stopping"),
     ("begins or ends the client, which each line does for each row", "Atomix::connect Atomix::close"),

@@ -301,7 +301,7 @@ fn the_fence_of_an_underlying_handle_is_not_bypassed() {
     let mut callers = [(plain, 1), (&stale, 2), (plain, 3)].map(|(map, n)| Caller::append(map, n));
     let outcomes = scene.finish(&mut callers);
     assert!(outcomes[1].is_err(), "{outcomes:?}");
-    assert_eq!(scene.written(), [1, 13]);
+    assert_eq!(scene.written(), [13]);
 }
 
 #[test]

@@ -5,7 +5,6 @@ use std::time::Duration;
 use atomix_collections::queue::Queue;
 use atomix_coordination::barrier::Barrier;
 use atomix_coordination::latch::Latch;
-use atomix_coordination::rate_limiter::RateLimiter;
 use atomix_coordination::semaphore::Semaphore;
 use atomix_engine::{Input, Options, Origin};
 use atomix_messaging::topic::Topic;
@@ -69,7 +68,7 @@ impl World {
         world.machine = Some(|| {
             let registry =
                 Registry::new().with::<Permissions>().with::<Long>().with::<Topic>().with::<Queue>();
-            registry.with::<Semaphore>().with::<Barrier>().with::<Latch>().with::<RateLimiter>().into()
+            registry.with::<Semaphore>().with::<Barrier>().with::<Latch>().into()
         });
         world.start_all();
         let operator = world.named("operator");

@@ -150,8 +150,8 @@ impl State {
         }
         if parts.peek()? == Some(RECORD_OWNERS) {
             let owned = state.idempotency.with_owners(read_one(RECORD_OWNERS, parts)?);
-            state.idempotency =
-                owned.ok_or_else(|| RestoreError("every idempotency record must have exactly one owner".into()))?;
+            state.idempotency = owned
+                .ok_or_else(|| RestoreError("every idempotency record must have exactly one owner".into()))?;
         }
         if parts.peek()? == Some(DELEGATIONS) {
             state.delegations = read_one(DELEGATIONS, parts)?;
