@@ -105,7 +105,7 @@ Example:
 
 Exits with 1 if the key doesn't exist.")]
     Remove(KeyAt),
-    /// Prints each key and its value, separated by a tab, in key order
+    /// Prints each key and its value, separated by a tab
     #[command(after_help = "\
 Examples:
   atomix map list /users --cluster 127.0.0.1:8701
