@@ -56,6 +56,23 @@ async fn a_transaction_is_done_as_a_whole_or_names_its_part() {
 }
 
 #[tokio::test]
+async fn a_read_reports_the_version_of_its_state() {
+    let World { http, cluster: _cluster, .. } = World::new(1).await;
+    let count = json!([{"op": "long get", "path": "/sold"}]);
+    let mut read_at = 0;
+    for (id, conditions) in [(1, json!([])), (2, json!([{"op": "value absent", "path": "/v"}]))] {
+        let written = http.post(URI, order(id)).await;
+        assert!(!written.headers.contains_key("atomix-read-version"));
+        let version = written.ok()["version"].as_u64().unwrap();
+        assert!(read_at < version);
+        let read = http.post(URI, json!({"if": conditions, "read": count})).await;
+        read_at = read.header("atomix-read-version").parse::<u64>().unwrap();
+        assert!(version <= read_at);
+    }
+    assert!(read_at < http.post(URI, order(3)).await.ok()["version"].as_u64().unwrap());
+}
+
+#[tokio::test]
 async fn transactions_that_conflict_are_retried() {
     let World { http, cluster: _cluster, .. } = World::new(1).await;
     let count = json!({

@@ -55,5 +55,5 @@ pub async fn attempt(
     before_commit(&txn, &reads);
     let index = txn.commit().await?;
     let effects = results.iter().map(|result| result()).collect::<Result<Vec<_>, _>>()?;
-    Ok(Report { version: (!effects.is_empty()).then_some(index), reads, effects })
+    Ok(Report { version: (!effects.is_empty()).then_some(index), index, reads, effects })
 }

@@ -6,6 +6,7 @@ use atomix::resource::encoding::Any;
 use atomix::resource::idempotency::{Finding, KeyedRequest};
 use atomix::{Transaction, TransactionError};
 use axum::Extension;
+use axum::http::HeaderValue;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use serde::Serialize;
@@ -23,6 +24,9 @@ use crate::request::idempotency::{Writes, is_replay};
 use crate::request::json::{Data, Json};
 use crate::request::{Fence, FenceHeader, NoParams};
 use crate::transactions::{Answer, Handles, NotOpened, Place, Plan, Report, attempt, list};
+
+/// Lets a client that reads in several requests tell whether their results belong to one state.
+const READ_VERSION: &str = "atomix-read-version";
 
 pub(super) fn routes() -> Routes {
     Routes::new().routes(routes!(run_transaction))
@@ -65,7 +69,10 @@ struct Run<'a> {
 /// `token_text` that you received with the task.
 #[utoipa::path(post, path = "/v1/transactions", tag = "transactions", params(FenceHeader),
     request_body = TransactionBody, responses(
-    (status = 200, description = "The transaction was committed", body = TransactionResult),
+    (status = 200, description = "The transaction was committed", body = TransactionResult,
+        headers(("Atomix-Read-Version" = u64, description = "For a transaction without `then` operations, \
+            the version of the state that it read. That state includes all writes with this version or a \
+            lower one, and no others"))),
     (status = 409, description = "An operation was rejected, or the lock or leadership in `Atomix-Fence` \
         is no longer held"),
     (status = 412, description = "A condition wasn't met, or the task in `tasks done` is no longer held. \
@@ -113,7 +120,12 @@ fn done(report: &Report, keyed: Option<&KeyedRequest>) -> Response {
         _ => serde_json::value::to_raw_value(&Data(list(&report.reads))).ok(),
     };
     let version = report.version.map(|version| version.0);
-    Json(TransactionResult { done: true, version, read, then: Data(list(&report.effects)) }).into_response()
+    let body = Json(TransactionResult { done: true, version, read, then: Data(list(&report.effects)) });
+    let mut response = body.into_response();
+    if version.is_none() {
+        response.headers_mut().insert(READ_VERSION, HeaderValue::from(report.index.0));
+    }
+    response
 }
 
 /// Prefixes a problem's message with the part of the transaction that caused it.
