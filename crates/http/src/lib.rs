@@ -19,6 +19,10 @@
 //! in, but never that client's permissions. Instead, each HTTP caller gets a separate client that
 //! authenticates with the access token or certificate that the caller presented.
 //!
+//! These clients count toward the caller's limits in the cluster. If you lower `max-client-sessions`, allow
+//! two sessions per gateway, plus those that the caller opens and up to eight per gateway for its busy
+//! addresses.
+//!
 //! A cluster without TLS accepts callers that have no credentials, and the router can't tell which addresses
 //! your web server listens on. With such a cluster, you must put the router behind your own authentication.
 //!

@@ -33,6 +33,18 @@ use crate::definition::Definition;
 ///
 /// For a tutorial, see `docs/guide/writing-a-resource.md`.
 ///
+/// # Requirements
+///
+/// - The state must be `Clone + Serialize + DeserializeOwned + Send + Sync + 'static`.
+/// - Arguments and return values must be owned types that implement `Serialize` and `Deserialize`. If you
+///   expect an argument's type to evolve, declare it as `Opaque<T>`, which the servers store without
+///   decoding.
+/// - A marked method can't be `async`, `unsafe` or generic. An operation that needs the context takes it as
+///   the first parameter after `self`.
+/// - Write a `Result` with both of its type parameters. If you return an alias with another name, the servers
+///   still roll back an `Err`, but the client gets it inside `Ok`.
+/// - The `kind` can't be `map` or `lock`, because stored data uses those names for built-in types.
+///
 /// # Arguments
 ///
 /// | Argument | Meaning |
@@ -76,10 +88,41 @@ use crate::definition::Definition;
 /// The generated handle implements `Within`. Call `handle.within(&transaction)` to add any of your operations
 /// to a transaction.
 ///
+/// A command becomes a write, and aborts the transaction if it returns `Err`. A query becomes a read, which
+/// must come before your commands for the same resource. Each query also gets a condition, such as
+/// `require_buyer(7, &None)` for `buyer`. Every server runs the queries again at the commit, so they must be
+/// deterministic, and a panic in one then stops the resource. A query whose result depends on `cx.time()` or
+/// `cx.index()` conflicts whenever that result has changed.
+///
+/// A transaction can contain only one command for each resource, apart from `repeatable` ones. All of its
+/// commands see the same `cx.index()`, `cx.caller()` and `cx.grant_token()`, so a command that uses one of
+/// those as a unique ID must not be `repeatable`.
+///
+/// # Acting as a lock
+///
+/// To let your resource fence writes to others, return
+/// `FencingToken { lock: cx.resource(), token: cx.grant_token() }` from the command that grants it. Without a
+/// `#[held_tokens]` method, the latest token always counts as held. You can't add that method once clients
+/// use the tokens.
+///
+/// # Limits
+///
+/// - Arguments and configurations must fit in one command, and can be nested 64 levels deep. Otherwise, the
+///   call fails without being sent.
+/// - A response must fit in one frame, and can be nested 128 levels deep. Otherwise, the client gets an
+///   error, even though a command has taken effect.
+/// - One log entry can publish 3 MiB minus 64 KiB of events to one session. Beyond that, the client gets
+///   `ResourceError::Lagged`.
+/// - To roll calls back, a server keeps an earlier clone of the state and replays the calls since then. A
+///   resource that is in use can therefore take twice as much memory, and may repeat its log messages.
+///
 /// # Configuration
 ///
 /// If your `#[create]` method takes a configuration, the handle's `open` function takes that configuration as
 /// its third argument. `Atomix::get` creates the resource with the configuration's `Default` value.
+///
+/// The configuration is ignored if the resource already exists. The method can return
+/// `Result<Self, BadConfiguration>` to reject it, and a panic has the same effect.
 ///
 /// If the configuration type doesn't implement `Default`, then `Atomix::get` can only open a resource that
 /// already exists. To create the resource, pass `&configuration.into()` to `Atomix::open`.

@@ -127,6 +127,12 @@
 //! follow a single value, use [`ValueWatch`]. To keep a local copy of a state that consists of key-value
 //! pairs, implement [`Content`] for the state and use a [`View`].
 //!
+//! ## Testing
+//!
+//! Compare the encoding of each operation, response, event and snapshot with bytes that you saved, so that
+//! you notice if a format changes. Also drop each of your handle's futures after every possible number of
+//! polls, and check that the canceled call leaves nothing behind.
+//!
 //! # Finding the right item
 //!
 //! | To | On the servers, use | On the clients, use |

@@ -24,6 +24,39 @@
 //!
 //! For a walkthrough from startup to shutdown, see `docs/guide/embedding.md` in the repository. To back up
 //! and restore the cluster's data, see [`atomix::backup`].
+//!
+//! # Using your own metrics recorder
+//!
+//! Your recorder must be built on the same version of the `metrics` crate as Atomix, because each version has
+//! its own global recorder. If `cargo tree -i metrics` lists two versions, use the `admin` setting for
+//! Atomix's metrics, and serve yours at another port.
+//!
+//! Install the recorder before you start the server, which registers its metrics as it starts:
+//!
+//! ```rust
+//! use atomix::Cluster;
+//! use metrics_exporter_prometheus::{Matcher, PrometheusBuilder};
+//!
+//! #[tokio::main]
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     // The dashboard and alert rules need histograms. Without buckets, the exporter produces summaries.
+//!     let seconds = [0.001, 0.005, 0.025, 0.1, 0.5, 2.5, 10.0, 60.0];
+//!     let prometheus = PrometheusBuilder::new()
+//!         .set_buckets_for_metric(Matcher::Suffix("_seconds".into()), &seconds)?
+//!         .install_recorder()?;
+//!
+//!     let cluster = Cluster::dev(1).await?; // stands in for your `Service` or `Replica`
+//!
+//!     // A real service returns this text from its `/metrics` route. It must also call
+//!     // `prometheus.run_upkeep()` every few seconds, which frees the memory of histogram samples.
+//!     let text = prometheus.render();
+//!     assert!(text.contains("atomix_has_leader"));
+//!     assert!(text.contains("atomix_turn_seconds_bucket"));
+//!
+//!     cluster.shutdown().await?;
+//!     Ok(())
+//! }
+//! ```
 
 #![cfg(unix)]
 #![forbid(unsafe_code)]

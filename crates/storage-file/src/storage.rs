@@ -405,6 +405,9 @@ impl Storage for FileStorage {
         })
     }
 
+    // The newer snapshot isn't read again first, because that would delay writes to the log. The older one is
+    // deleted even if the newer one is known to be corrupt, because a repair on a full disk needs the space.
+    // If the server stops before that repair is done, it must get its state from a leader or a backup.
     fn reclaim(&mut self) -> Result<(), StorageError> {
         self.run(|disk, open| {
             open.snapshots.drop_older(disk)?;

@@ -1,4 +1,9 @@
 //! Detects a data directory that was restored from a copy since the last process used it.
+//!
+//! A server can tell that its files were copied, but not whether the copy is outdated, so it may still vote.
+//! Together with a lagging voter, it can elect a leader that lacks committed entries. A third voter then
+//! seals its directory, unless it has restarted and no longer knows that they were committed. Forbidding
+//! copies to vote would leave a cluster without a leader after all of its directories moved to new disks.
 
 use std::fs::{File, Metadata};
 use std::io;

@@ -47,6 +47,13 @@ pub struct Recovered {
 ///
 /// # For implementers
 ///
+/// Implement this trait, [`SnapshotWriter`] and [`StorageReader`]. [`MemoryStorage`](crate::MemoryStorage) is
+/// a good starting point, and `tests/examples/own-storage` runs a cluster on the redb backend.
+///
+/// Pass your backend to the `storage` method of a `ReplicaBuilder` or `ServiceBuilder`. To restore into it,
+/// call `atomix::backup::restore_into` with a backup, or `restore_between` with a stopped server's storage.
+/// `atomix_cli::run_with` builds an `atomix` command that uses it.
+///
 /// ## Order of calls
 /// Only the server's storage thread calls these methods. It calls them one at a time, in the order in which
 /// the consensus algorithm requested them:

@@ -12,6 +12,25 @@ use crate::{Allowance, TransportError};
 /// A way to open and accept connections, such as TCP or TLS.
 ///
 /// All tasks in a process share one instance of the transport.
+///
+/// # For implementers
+///
+/// A transport must deliver each frame whole and in order until the connection closes. It doesn't need to
+/// reconnect or retry, because Atomix does that. Addresses are strings, and your transport decides what they
+/// mean. Implement this trait, [`Listener`], [`FrameSender`] and [`FrameReceiver`] with `#[async_trait]`.
+/// `crates/atomix/examples/unix_transport.rs` is a complete example.
+///
+/// You must pass your transport to the `transport` method of every replica's builder and every client's
+/// builder. The standard `atomix` command supports only TCP, so it can't connect to such a cluster.
+///
+/// You should override [`suits_any_runtime`](Transport::suits_any_runtime) if you can. Otherwise, the server
+/// shares the application's runtime, where blocking code or a slow resource can cause a leader election.
+///
+/// # Testing
+///
+/// Enable the `transport` feature of `atomix-testkit`, and run
+/// `atomix_testkit::conformance::transport::suite`. Its largest frame is 1 MiB, so you need your own test
+/// that the receiver accepts frames up to [`frame_bytes`](Transport::frame_bytes) and rejects larger ones.
 #[async_trait]
 pub trait Transport: Send + Sync + 'static {
     /// Opens a connection to `address`.

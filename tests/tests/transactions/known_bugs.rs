@@ -1,5 +1,5 @@
-//! Checks that Atomix doesn't repeat transaction bugs found in other systems. `docs/internals/known-bugs.md`
-//! lists the original reports.
+//! Checks that Atomix doesn't repeat transaction bugs found in other systems.
+//! `crates/raft/tests/known_bugs/README.md` lists the original reports.
 
 use std::cell::Cell;
 use std::time::Duration;

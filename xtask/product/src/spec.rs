@@ -16,8 +16,8 @@ use crate::task::{End, Result, root, usage};
 /// The folder whose pages define the rules, each under a heading such as `## R2: Only durable copies count`.
 const RULES: &str = "docs/internals/protocol/";
 const THREATS: &str = "docs/operations/security.md";
-const KNOWN_BUGS: &str = "docs/internals/known-bugs.md";
-const RAFT_RULES: &str = "docs/internals/raft-rules.md";
+const KNOWN_BUGS: &str = "crates/raft/tests/known_bugs/README.md";
+const RAFT_RULES: &str = "crates/raft/tests/paper/README.md";
 /// Folder of tests, each of which [`KNOWN_BUGS`] must name.
 const REGRESSIONS: &str = "crates/raft/tests/known_bugs";
 /// The rule that needs no test, because `clippy.toml` forbids reading a wall clock.

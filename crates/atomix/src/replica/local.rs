@@ -16,6 +16,9 @@ use crate::{Error, Index};
 /// server's latest snapshot, so it can be older than what you read before. To make sure that you see one of
 /// your own writes, pass that write's index to [`read_from`](LocalReader::read_from).
 ///
+/// To make a local read linearizable, first send a linearizable query that returns `cx.index()`, and pass the
+/// result to `read_from`. All reads that were waiting when you sent the query can share its result.
+///
 /// ```
 /// # #[cfg(feature = "tcp")]
 /// # #[tokio::main(flavor = "current_thread")]

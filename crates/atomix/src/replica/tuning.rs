@@ -171,6 +171,57 @@ impl ReplicaBuilder {
     }
 
     /// Makes the server and its own client use a custom transport instead of TCP.
+    ///
+    /// This example wraps the in-memory network to count connection attempts, and also replaces the storage.
+    /// It needs the `async-trait`, `atomix-storage` and `atomix-transport` crates.
+    ///
+    /// ```rust
+    /// use std::sync::Arc;
+    /// use std::sync::atomic::{AtomicUsize, Ordering};
+    ///
+    /// use async_trait::async_trait;
+    /// use atomix::Cluster;
+    /// use atomix_storage::MemoryStorage;
+    /// use atomix_transport::{Connection, Listener, MemoryNetwork, Transport, TransportError};
+    ///
+    /// struct Counting {
+    ///     inner: MemoryNetwork,
+    ///     attempts: AtomicUsize,
+    /// }
+    ///
+    /// #[async_trait]
+    /// impl Transport for Counting {
+    ///     async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
+    ///         self.attempts.fetch_add(1, Ordering::Relaxed);
+    ///         self.inner.connect(address).await
+    ///     }
+    ///
+    ///     async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {
+    ///         self.inner.listen(address).await
+    ///     }
+    ///
+    ///     // A wrapper should forward the optional methods too.
+    ///     fn suits_any_runtime(&self) -> bool {
+    ///         self.inner.suits_any_runtime()
+    ///     }
+    /// }
+    ///
+    /// #[tokio::main]
+    /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let transport = Arc::new(Counting { inner: MemoryNetwork::new(), attempts: AtomicUsize::new(0) });
+    ///     let cluster = Cluster::dev(3)
+    ///         .transport(transport.clone())
+    ///         .configure(|_, server| server.storage(Box::new(MemoryStorage::new())))
+    ///         .await?;
+    ///
+    ///     let visits = cluster.client().await?.long("/visits").await?;
+    ///     assert_eq!(visits.increment_and_get().await?, 1);
+    ///     assert!(transport.attempts.load(Ordering::Relaxed) > 0);
+    ///
+    ///     cluster.shutdown().await?;
+    ///     Ok(())
+    /// }
+    /// ```
     pub fn transport(mut self, transport: Arc<dyn Transport>) -> Self {
         self.credentials = self.credentials.over(transport);
         self
@@ -178,6 +229,9 @@ impl ReplicaBuilder {
 
     /// Sets a custom source of time, random numbers and threads for the replica, for example in a simulation.
     /// The default is the operating system.
+    ///
+    /// Unless the host implements `spawn_thread`, the server runs on your tokio runtime instead of on its own
+    /// threads.
     pub fn host(mut self, host: Arc<dyn Host>) -> Self {
         self.client.host = host.clone();
         self.server_host(host)

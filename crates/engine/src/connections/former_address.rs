@@ -6,6 +6,11 @@
 //! it doesn't dial other members, accept handshakes or become the leader.
 //!
 //! The check uses a handshake, because servers of all releases respond to one.
+//!
+//! A clone passes the check if the original is unreachable, if the clone advertises the original's address,
+//! or if a restored original has no recorded address yet. Only different names for both clusters keep them
+//! apart then. One name isn't enough, because a server without a name is accepted, so that operators can add
+//! a name in a rolling restart.
 
 use core::time::Duration;
 

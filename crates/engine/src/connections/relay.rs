@@ -4,6 +4,9 @@
 //! destination can therefore pace and limit a relayed client like any other, a slow client doesn't delay the
 //! rest, and client frames never share a connection with Raft messages. The destination's side is in
 //! `relayed`.
+//!
+//! A relayed client therefore uses two of the relay's connections, which both count toward `max-connections`.
+//! With TLS, the relay decrypts the client's traffic and encrypts it again.
 
 use core::ops::RangeInclusive;
 use core::time::Duration;

@@ -4,6 +4,9 @@
 //! A platform removes a server from DNS when it asks that server to stop, so new servers can't find it
 //! through their seeds. The stopping server contacts them instead. It sends a handshake only to a seed whose
 //! nameplate shows an empty server, because any other seed may belong to a clone of the cluster (U5).
+//!
+//! If enough new servers start before the stopping voter's next DNS lookup, they form a new, empty cluster.
+//! The `expect-cluster` setting prevents this.
 
 use atomix_protocol::autopilot::Message;
 use atomix_protocol::nameplate::Nameplate;

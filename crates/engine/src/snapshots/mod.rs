@@ -2,6 +2,12 @@
 //!
 //! Either kind is first written and then *published*, which durably makes it the newest snapshot in storage.
 //! A received snapshot is then loaded to replace the state.
+//!
+//! A received snapshot replaces the state only if it is durable, has a valid checksum, and agrees with this
+//! server on which leader wrote the last applied entry. None of that detects a state that a bug made
+//! incorrect, and this server can't compare the snapshot with its own state, which is from an earlier index.
+//! Its own previous snapshot is soon deleted, because keeping it would cost an extra copy after every
+//! catch-up.
 
 mod acl;
 pub(crate) mod backups;

@@ -30,6 +30,8 @@ struct Published {
 }
 
 /// Publishes a message to the topic's current subscribers.
+///
+/// A slow HTTP subscriber never delays a publisher. To fence a message, publish it in a transaction.
 #[utoipa::path(post, path = "/v1/topics/messages/{*path}", tag = "topics", params(At), request_body = Data, responses(
     (status = 200, description = "The message was published", body = Published),
 ))]

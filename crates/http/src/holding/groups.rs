@@ -69,6 +69,8 @@ impl GroupMembers {
 
 /// Joins the group.
 ///
+/// A member that joined over HTTP can't serve remote execution requests.
+///
 /// Repeating the request replaces the member's data and returns a new `grant` number.
 #[utoipa::path(put, path = "/v1/groups/members/{*path}", tag = "groups", params(At, SessionHeader),
     request_body = Option<Joining>, responses(

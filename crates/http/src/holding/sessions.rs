@@ -60,6 +60,9 @@ struct OpenedSession {
 }
 
 /// Opens a session.
+///
+/// If you retry this request, you get another session, and the unused one expires. Every request in a session
+/// is a write to the log, so reuse sessions where you can.
 #[utoipa::path(post, path = "/v1/sessions", tag = "sessions", request_body = Option<SessionSettings>, responses(
     (status = 201, description = "The session", body = OpenedSession),
 ))]
@@ -94,6 +97,10 @@ async fn open_session(
 }
 
 /// Renews the session and its grants.
+///
+/// Works even at the quota, but waits behind slow commands like any write. A session doesn't expire while one
+/// of its requests is waiting. If `grants` has an item that you don't know about, a response was lost, and
+/// you should release that item.
 #[utoipa::path(put, path = "/v1/sessions/current", tag = "sessions", params(SessionHeader), responses(
     (status = 200, description = "The session's grants and how long they remain valid", body = Renewal),
     (status = 410, description = "The session has ended"),

@@ -118,6 +118,8 @@ async fn report(
 }
 
 /// Takes the first item. The queue keeps the item until you report it as done.
+///
+/// An item has no fencing token. Closing the session while it holds the item uses up an attempt.
 #[utoipa::path(post, path = "/v1/queues/take/{*path}", tag = "queues", params(At, Wait, SessionHeader, TakeKey),
     responses(
     (status = 200, description = "The item", body = Grant),
@@ -157,6 +159,9 @@ async fn fail_item(
 }
 
 /// Takes the next task that is due.
+///
+/// Renewing the session doesn't extend the task's visibility timeout or time limit. If the session expires,
+/// the attempt counts as failed, but closing the session doesn't use up an attempt.
 #[utoipa::path(post, path = "/v1/tasks/take/{*path}", tag = "tasks",
     params(At, Wait, SessionHeader, TakeKey, Preferences), responses(
     (status = 200, description = "The task", body = Grant),
@@ -173,6 +178,9 @@ async fn take_task(
 }
 
 /// Marks a task that the session took as done, which removes it from the queue.
+///
+/// Works even after `valid_for_ms`, until another worker gets the task. You can retry this request while the
+/// session is open. After that, a retry's effect is `unknown`.
 #[utoipa::path(post, path = "/v1/tasks/done/{*path}", tag = "tasks", params(At, TakenGrant, SessionHeader), responses(
     (status = 204, description = "The task is done"),
     (status = 409, description = "The session no longer holds the task"),

@@ -1,7 +1,7 @@
 //! Regression tests that replay the histories that exposed bugs in other Raft implementations.
 //!
-//! Issue numbers refer to those projects' trackers. `docs/internals/known-bugs.md` has the complete list,
-//! including the bugs that are tested elsewhere.
+//! Issue numbers refer to those projects' trackers. `README.md` has the complete list, including the bugs
+//! that are tested elsewhere.
 //!
 //! Tests that use a `Machine` run one real server and play the other servers themselves.
 

@@ -4,6 +4,10 @@
 //! type only after every server runs that release, but a rolling deployment continues only after each
 //! instance has started. To avoid a deadlock, the application gets its handle right away. A background task
 //! opens the resource later, and the handle's calls wait for that in order.
+//!
+//! Two kinds of calls start only when their futures are next polled, so later calls can overtake them: a
+//! watch or a request for a grant on a handwritten resource, and a transaction that uses several deferred
+//! handles.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};

@@ -362,6 +362,8 @@ impl Context<'_> {
     /// Returns a random number generator that produces the same numbers on every server.
     ///
     /// The generator is seeded with the index of the current log entry.
+    ///
+    /// To use it, add the `rand` crate to your dependencies, and import `rand::Rng`.
     pub fn random(&mut self) -> &mut Xoshiro256PlusPlus {
         let random = self.entry.random();
         if let Some(recorder) = self.recorder {

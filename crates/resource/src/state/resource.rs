@@ -170,6 +170,9 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     /// again later, `skipped` is larger still.
     ///
     /// This method is called once, before any server of the new cluster starts.
+    ///
+    /// It isn't called for a resource that is stopped in the backup, or if you put back old copies of all
+    /// data directories instead of restoring.
     fn cluster_restored(&mut self, skipped: u64) {
         let _ = skipped;
     }

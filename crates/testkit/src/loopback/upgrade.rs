@@ -28,7 +28,10 @@ use super::{Loopback, World, empty_table, snapshot_of};
 ///
 /// Returns the upgraded cluster and the result of `scenario`. That cluster runs only the new version, with
 /// the new operations and code revisions enabled. Existing sessions and handles remain valid. See
-/// `docs/guide/changing-a-resource.md` for an example.
+/// `docs/guide/writing-a-resource.md` for an example.
+///
+/// Keep your old code available as a copy of its module or as a renamed Cargo dependency. You should test
+/// against every older version, which catches accidental changes to old code paths.
 ///
 /// # Panics
 /// Panics if the two versions behave differently. The message identifies the operation and says how to fix

@@ -2,8 +2,7 @@
 //! handles make.
 //!
 //! A *row* calls one method, a *table* holds the rows for one type of handle, and a *line* checks one
-//! guarantee by running the rows. `docs/internals/contract-suite.md` lists the guarantees, and explains how
-//! to add a resource.
+//! guarantee by running the rows. `README.md` lists the guarantees, and explains how to add a resource.
 //!
 //! | Module | Contents |
 //! |---|---|

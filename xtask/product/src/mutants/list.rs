@@ -6,7 +6,7 @@
 //!
 //! | Line | Meaning |
 //! |---|---|
-//! | `rule:` | The protocol rules that the bug breaks. Optional if `docs/internals/raft-rules.md` lists the bug. |
+//! | `rule:` | The rules that the bug breaks. Optional if `crates/raft/tests/paper/README.md` lists it. |
 //! | `bug:` | A description of the bug. |
 //! | `seeds:` | The profile, `core` or `full`, that must catch the bug within its first 2,000 seeds. |
 //! | `directed:` | One of the `SCENARIOS`, which must catch the bug. |

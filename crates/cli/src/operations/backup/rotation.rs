@@ -1,4 +1,9 @@
 //! `atomix backup DIRECTORY --keep NUMBER`, which writes a timestamped backup and removes old ones.
+//!
+//! A job that connects to a clone by mistake keeps one backup of the original, because their members differ.
+//! That fails if the clone has the same addresses, or once it has replaced all of its own members. Keeping
+//! every backup with other members would fill the disk where each deployment replaces all servers, and
+//! backups don't record the cluster's name. Operators can pass `--cluster-name` to reject a clone.
 
 use std::cmp::Reverse;
 use std::fs::{self, File, TryLockError};

@@ -188,6 +188,8 @@ async fn remove_entry(
 }
 
 /// Returns an entry's remaining time to live.
+///
+/// Unlike other reads, this one adds an entry to the log.
 #[utoipa::path(get, path = "/v1/maps/ttl/{*path}", tag = "maps", params(At, Key), responses(
     (status = 200, description = "The remaining time to live", body = Lifetime),
     (status = 404, description = "The key doesn't exist. If it exists under a different `json_key` \

@@ -67,6 +67,9 @@ struct Run<'a> {
 /// The transaction checks its conditions, performs its reads and applies all of its writes, or else changes
 /// nothing. To process a task exactly once, include a `tasks done` operation and set its `token` to the
 /// `token_text` that you received with the task.
+///
+/// `tasks done` counts as two operations, needs no session, and only works for a task that was taken over
+/// HTTP.
 #[utoipa::path(post, path = "/v1/transactions", tag = "transactions", params(FenceHeader),
     request_body = TransactionBody, responses(
     (status = 200, description = "The transaction was committed", body = TransactionResult,

@@ -4,6 +4,10 @@
 //! add fields to the state, but they keep their default values until the cluster enables that release. Until
 //! then, an older release loses nothing by ignoring them. A snapshot therefore records both the release that
 //! the cluster agreed on and the release that wrote the snapshot.
+//!
+//! This works only if the type uses the self-describing encoding, both releases have the same
+//! `Resource::VERSION`, and the state doesn't use `#[serde(deny_unknown_fields)]`. Otherwise, the older
+//! server stops without losing data, and works again with the newer release.
 
 use std::collections::BTreeMap;
 

@@ -4,6 +4,9 @@
 //! Every server calls the same code with the same arguments, so a panic happens on all of them, and happens
 //! again after a restart. If the panic crashed the servers, none of them could start again. Instead, the call
 //! is undone and the resource rejects all operations until it is resumed.
+//!
+//! A server that stores the command, exits before the snapshot that covers it, and restarts with fixed code
+//! can still diverge. It logs a warning, and an operator should repair its copy before resuming the resource.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
