@@ -17,6 +17,8 @@ use crate::{Address, Error, IntoAddresses, Status};
 /// You only need this for requests to a specific server, such as a status request. Sessions, backups and
 /// membership changes use a relay automatically.
 ///
+/// The server that you pass to a client's `read_from` must be reachable without a relay.
+///
 /// ```no_run
 /// use atomix::{Credentials, cluster_status_over, with_relays};
 ///

@@ -59,6 +59,9 @@ struct TaskOutcome {
 }
 
 /// Waits for the outcome of a task that was submitted with `keep_outcome`.
+///
+/// The cluster keeps an outcome for 10 to 20 minutes after the task leaves the queue. Exports don't include
+/// outcomes.
 #[utoipa::path(get, path = "/v1/tasks/outcome/{*path}", tag = "tasks", params(At, Awaited), responses(
     (status = 200, description = "The outcome, or `pending` if the task didn't finish in time",
         body = TaskOutcome),

@@ -6,6 +6,10 @@ use std::time::Duration;
 ///
 /// For limits on request bodies and event streams, see [`Limits`](crate::Limits).
 ///
+/// The `limit` label of `atomix_http_refusals_total` names the field that was exceeded, such as `head-bytes`
+/// or `write-time`. The label is `requests` for the request limit, and `http2` for stream errors and floods
+/// of frames.
+///
 /// ```
 /// let mut limits = atomix_http::server::ConnectionLimits::default();
 /// limits.connections = 50_000;
