@@ -2,6 +2,11 @@
 //!
 //! The seal is a durable marker that prevents any server from starting on the storage. It is needed because
 //! the commit index isn't durable, so a restarted server would let the leader overwrite those entries.
+//!
+//! A seal can't catch every rollback of other servers. If this server restarts before it hears from the
+//! rolled-back leader, it knows only that its snapshot was committed. If that leader has already removed this
+//! server, the two never compare their logs. New entries with the same terms and indexes as the lost ones may
+//! also go unnoticed until the leader compares the members' copies (M14).
 
 use atomix_engine::StopReason;
 use atomix_storage::StorageError;

@@ -62,6 +62,9 @@ impl ReplicaBuilder {
     /// `-_.:/`. To name a cluster that is already running, do a rolling restart that keeps the data
     /// directories.
     ///
+    /// To rename a cluster without downtime, remove the name from the clients, remove it from the servers in
+    /// one rolling restart, and set the new name in a second one.
+    ///
     /// ```
     /// let builder = atomix::Replica::builder("10.0.0.7:8701").cluster_name("shop-production");
     /// ```

@@ -86,7 +86,12 @@ the lock after --session-timeout, and your command is terminated before that hap
 
 If the whole machine pauses, `lock run` can't stop your command in time. To be safe in that case,
 send the fencing token with every write, and have the receiving system reject any token that is
-lower than one it has already seen.")]
+lower than one it has already seen.
+
+A process can also outlive the lock if it runs as another user and `lock run` isn't root, or if
+`lock run` and its supervisor process are killed together. If /proc isn't mounted, finding a process
+that left its process group can take seconds, so you should raise --grace and --session-timeout. In
+that case, don't move the atomix binary while the command is waiting either.")]
     Run {
         #[command(flatten)]
         at: At,

@@ -28,7 +28,10 @@ leader rejects the request and the command exits with 1. `atomix member add` mak
 in a row, and reports each one.
 
 Exits with 3 if no leader can be reached. Exits with 4 if the outcome is unknown, in which case you
-should check `atomix member list` before you retry.")]
+should check `atomix member list` before you retry.
+
+If the leader fails during a change, electing a new one can need a majority of both the old and the
+new voters, so start any server that was being promoted.")]
 pub(crate) enum Member {
     /// Lists the cluster's members, with their roles and how far each has caught up with the leader
     #[command(after_help = "\

@@ -46,6 +46,9 @@ directory and its usual --seeds, or with --join if you use fixed roles.
 
 The server logs to standard error. Use --log debug for more detail.
 
+If you redirect the log to a file, rotate it with logrotate's `copytruncate` option, because the
+server never reopens it.
+
 SIGTERM and SIGINT shut the server down cleanly. If it is the leader, it first transfers leadership
 to another server. SIGHUP reloads the certificates, the token file, the log filter, the quotas and
 the client limits. Other settings need a restart, and the server logs which of them you changed.

@@ -34,7 +34,11 @@ Columns:
   reported by the client  What the client says about itself, such as its program, host and label.
                           The servers don't verify this.
 
-The list doesn't include this command's own session.")]
+The list doesn't include this command's own session.
+
+A gateway opens the sessions of HTTP and etcd clients, so their address is that of a server.
+Sessions with the label `HTTP` or `etcd gateway` are shared among requests, so don't use those
+labels yourself. `HTTP from ADDRESS` marks a session that an HTTP client opened explicitly.")]
     List {
         #[command(flatten)]
         look: ClusterQuery,

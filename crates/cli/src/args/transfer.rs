@@ -20,6 +20,9 @@ cluster.
 
 Resources that only describe connected clients, such as locks, elections and groups, are left out.
 
+ID generators and rate limiters are left out too. Shards and semaphores are exported without their
+members and holders, and a task that is in progress is exported as a waiting task.
+
 Exits with 1 if there is nothing at the path, or if the path contains a resource that can't be
 exported, such as a custom resource. Use `atomix backup` to save those, or skip them with
 --allow-incomplete.")]
@@ -60,7 +63,16 @@ Exits with 2 if the file is invalid, and with 1 if it conflicts with data in the
 cases, nothing is imported. To resolve conflicts, use --overwrite, --skip-existing or --append.
 
 If the import is interrupted or exits with 4, run the same command again. It imports whatever is
-still missing, and doesn't add any task twice.")]
+still missing, and doesn't add any task twice.
+
+A queue remembers the `origin` field of each task that it has imported. To add the same tasks a
+second time, remove that field from the file, which works once for each export. Restoring the source
+cluster changes the origins, so you must then retry with the original file instead of a new export.
+
+Imported entries get new versions, and imported tasks get new IDs. Before it imports from another
+cluster, the command raises this cluster's fencing tokens and IDs above the exported ones, which
+needs the `manage` permission at /. Otherwise, you only need permission to make the same writes. The
+command keeps a copy of its input in TMPDIR.")]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct Import {
     /// File written by `atomix export`, or `-` for standard input

@@ -78,6 +78,14 @@ Operations for "then":
 Keys and values are JSON, so 5 is a number and "5" is a string. Other atomix commands store keys and
 values as strings unless you run them with --json.
 
+A path that has no resource counts as an empty resource. The command creates it temporarily, which
+needs the `write` permission even for a read.
+
+Each result is printed as a line that starts with its list and position, such as `read[0]`, followed
+by its fields, separated by tabs. If there are changes, the last line shows their version. With
+--json, the output is one object with the fields `done`, `version`, `read` and `then`, or with
+`done` and `unmet` if a condition isn't met.
+
 Exits with 10 if a condition isn't met, and with 1 if the cluster rejects an operation. In both
 cases, nothing is changed."#)]
 pub(crate) struct Txn {

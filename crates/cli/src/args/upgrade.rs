@@ -28,7 +28,11 @@ Examples:
   atomix upgrade hold --cluster 127.0.0.1:8701
   atomix upgrade hold --for 24h --cluster 127.0.0.1:8701
 
-A new hold replaces any existing one.")]
+A new hold replaces any existing one.
+
+A hold survives restarts, and remains even if you remove the --hold-upgrades setting that started
+it. Its timer pauses while the cluster has no leader. A hold from that setting starts over after a
+rollback.")]
     Hold {
         #[command(flatten)]
         look: ClusterQuery,
@@ -58,6 +62,12 @@ Example:
   atomix upgrade finish --cluster 127.0.0.1:8701
 
 The hold remains in place as long as a member is down or still runs an older version. If that
-prevents the command from enabling any feature, it exits with 1.")]
+prevents the command from enabling any feature, it exits with 1.
+
+The leader doesn't wait for a reserve member that is down or has a fixed role, so upgrade those
+members first. With automatic roles, it doesn't wait for a server that shut down gracefully and has
+no vote either.
+
+If the command exits with 4, check `atomix upgrade status` before you try to roll back.")]
     Finish(ClusterQuery),
 }

@@ -35,6 +35,8 @@ With --lines, blank lines and trailing spaces are ignored, and all lines are val
 first task is submitted. If the command fails after that, it exits with 4 and tells you which line
 to continue from.
 
+The file can be up to 256 MiB, and must be UTF-8, or UTF-16 with a byte order mark.
+
 Any queue settings that you pass, such as --attempts, must match the queue's existing settings. They
 only replace the existing ones if the queue has the default settings, or is empty and unused. If the
 queue was set up with `atomix tasks configure`, different settings are ignored with a warning.")]
@@ -53,6 +55,9 @@ Environment variables for your command (the last four are only set if they apply
   ATOMIX_TASK_GROUP    The task's group.
   ATOMIX_TASK_HEADERS  The task's headers, as a JSON object.
   ATOMIX_TASK_TICK     The time for which a schedule submitted the task.
+
+An attempt fails without running your command if the task contains a zero byte or is larger than
+131,000 bytes, because it doesn't fit in an environment variable.
 
 If your command exits with 0, the task is complete. Otherwise, the attempt has failed, and the queue
 retries the task after its backoff. If this process loses the task, for example because its session
@@ -89,7 +94,10 @@ with 2.
 On SIGTERM, SIGINT, SIGHUP or SIGQUIT, the worker stops taking new tasks, waits for the running
 commands to finish, and exits with 0. If a second signal arrives or --stop-timeout passes, the
 commands are stopped, and their tasks return to the queue without using up an attempt. If the queue
-allows only one attempt, those tasks are marked as dead instead.")]
+allows only one attempt, those tasks are marked as dead instead.
+
+Under systemd, set KillMode=mixed so that only the worker receives SIGTERM. Set TimeoutStopSec to at
+least --stop-timeout plus --grace plus two seconds.")]
     Work {
         #[command(flatten)]
         at: At,
@@ -208,7 +216,10 @@ Examples:
 Creates the queue if it doesn't exist. Settings that you don't specify keep their current values.
 
 Attempts that are already in progress keep their original --patience and --time-limit, and tasks
-that are already waiting keep their due times.")]
+that are already waiting keep their due times.
+
+The command reads all settings and then writes them back, so two concurrent runs can undo each
+other's changes.")]
     #[command(mut_group("TaskSettings", |settings| settings.required(true)))]
     Configure {
         #[command(flatten)]

@@ -5,6 +5,10 @@
 //! `--allow-lower-tokens` is set, an import therefore raises this cluster's numbers above the exported one.
 //! It asks the leader to skip ahead, or else appends no-ops. If neither works, the [`Signs`] found in the
 //! input determine whether the import can continue.
+//!
+//! The search for IDs covers paths, keys and values, but recognizes only integers and decimal digits. If the
+//! import stops, backing up and restoring the destination raises its numbers above those of any earlier
+//! export.
 
 use std::sync::Arc;
 use std::time::Duration;
