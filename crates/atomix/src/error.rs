@@ -68,8 +68,8 @@ use atomix_storage::StorageError;
 /// enum ShopError {
 ///     #[error("sold out")]
 ///     SoldOut,
-///     #[error(transparent)]
-///     Atomix(atomix::Error), // don't add `#[from]` here
+///     #[error("a call to Atomix failed")]
+///     Atomix(#[source] atomix::Error), // don't use `#[from]` here
 /// }
 ///
 /// impl<E: Into<atomix::Error>> From<E> for ShopError {
@@ -116,7 +116,7 @@ use atomix_storage::StorageError;
 /// enum ShopError {
 ///     #[error(transparent)]
 ///     Io(#[from] std::io::Error),
-///     #[error(transparent)]
+///     #[error("a call to Atomix failed")]
 ///     Atomix(#[from] atomix::Error),
 /// }
 ///
@@ -126,6 +126,9 @@ use atomix_storage::StorageError;
 ///     }
 /// }
 /// ```
+///
+/// Your error should return the Atomix error from `source()`. [`Error::effect_of`] relies on this, and so
+/// does a task queue worker, which doesn't count an attempt that failed because Atomix is out of space.
 ///
 /// For a single call, it is shorter to write `.map_err(atomix::Error::from)?`.
 ///

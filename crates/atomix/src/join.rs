@@ -17,7 +17,8 @@ use tokio::task::coop;
 /// [their own `join` method](atomix_resource::Joinable).
 ///
 /// If you connect a client with `join`, dropping the client or one of its guards blocks briefly until the
-/// release has been sent. This ensures that your locks are released when `main` returns.
+/// release has been sent. This ensures that your locks are released when `main` returns. If sending takes
+/// more than 500 ms, the drop returns, and the locks are released when the session expires.
 ///
 /// ```no_run
 /// use atomix::{Atomix, Join};

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 /// reject late requests from previous holders, for example with a [`Fence`](crate::Fence).
 ///
 /// You get a token from [`LockGuard::token`](crate::LockGuard::token) or
-/// [`Leadership::epoch`](crate::Leadership::epoch). Its value is the index of the log entry in which the lock
-/// or leadership was acquired.
+/// [`Leadership::epoch`](crate::Leadership::epoch). Its value is the number of the log entry in which the
+/// lock or leadership was acquired, so successive tokens usually aren't consecutive.
 ///
 /// ```
 /// # use atomix_coordination::Token;

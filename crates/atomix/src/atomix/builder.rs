@@ -113,6 +113,9 @@ impl AtomixBuilder {
     /// With a shorter timeout, the locks of a crashed process are released sooner, but a healthy process is
     /// more likely to lose its session during a brief pause. The cluster raises or lowers the timeout if it
     /// is outside the range that the servers allow.
+    ///
+    /// A guard is lost when no keep-alive has been confirmed for about 90% of this timeout. The keep-alives
+    /// are sent from your tokio runtime, so blocking all of its threads can cost you your locks.
     pub fn session_timeout(mut self, timeout: Duration) -> Self {
         self.options.session_timeout = timeout;
         self
@@ -130,8 +133,10 @@ impl AtomixBuilder {
 
     /// Sets how long each operation can take before it fails. The default is 30 seconds.
     ///
-    /// A read that exceeds the timeout fails with a timeout error. A write that exceeds it fails as *unknown*
-    /// if it was already sent, and as *not done* if it was still queued in the client.
+    /// A read that exceeds the timeout fails as *not done*. A write fails as *unknown*, even if the client
+    /// was disconnected, because the client keeps trying to send it until the session ends. The exception is
+    /// a write that was held back because too many calls were in flight, or that was
+    /// [waiting for a new session](AtomixBuilder::wait_for_recovery). Such a write fails as *not done*.
     pub fn operation_timeout(mut self, timeout: Duration) -> Self {
         self.options.operation_timeout = Some(timeout);
         self
@@ -189,6 +194,10 @@ impl AtomixBuilder {
     /// - **Streams end**, unless you made them `resubscribing()`. Views catch up automatically, and fail
     ///   only while a lost guard blocks the recovery.
     /// - **Election candidates lose their position.** They register again, behind the other candidates.
+    ///
+    /// Before each attempt to open the session, the client pauses for a random time of up to five seconds, so
+    /// that many clients don't reconnect at once. It doesn't recover if it was closed, if its access is still
+    /// denied, or if another session with the same [client ID](AtomixBuilder::client_id) replaced its own.
     ///
     /// If the client finds a different cluster at the servers' addresses for five seconds, it stops trying to
     /// recover and reports [`SessionEnd::ClusterReplaced`](crate::SessionEnd::ClusterReplaced).
@@ -290,7 +299,8 @@ impl AtomixBuilder {
     /// Sets the ID that identifies this client across its sessions. By default, the ID is random.
     ///
     /// A new session with the same client ID replaces the previous one, so clients that run at the same time
-    /// must have different IDs.
+    /// must have different IDs. A client with a fixed ID ends instead of recovering if it had to abandon its
+    /// session, for example because events were missing. Another process may be using the ID by then.
     pub fn client_id(mut self, client: ClientId) -> Self {
         self.options.client = Some(client);
         self

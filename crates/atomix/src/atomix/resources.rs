@@ -15,7 +15,8 @@ use crate::{Atomix, DistributedPermissions, Error};
 impl Atomix {
     /// Opens the resource at `path`, creating it with the default configuration if it doesn't exist.
     ///
-    /// The handle type `R` determines the resource type, so this method also works for custom resources.
+    /// The handle type `R` determines the resource type, so this method also works for custom resources. If
+    /// `path` has no leading slash, the client adds one.
     ///
     /// All handles that a session opens for the same path with this method count as a single user of the
     /// resource, which the API calls an *instance*. To get an independent handle, use [`Atomix::create`].
@@ -149,7 +150,10 @@ impl Atomix {
     /// Deletes the resource at `path` along with its contents, and returns whether it existed.
     ///
     /// All later operations on existing handles to the resource fail, even if a new resource is created at
-    /// the same path.
+    /// the same path. The exception is a resource that the cluster removes when it is unused, such as a lock,
+    /// group or topic. A client that recovers its session creates such a resource again.
+    ///
+    /// Maps, values, counters, topics and groups are deleted even while clients are using them.
     ///
     /// # Errors
     /// Fails with [`ResourceError::InUse`] if the resource has a holder, such as a lock that is currently

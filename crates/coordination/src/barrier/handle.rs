@@ -42,6 +42,9 @@ impl DistributedBarrier {
     ///
     /// Dropping the future breaks the round for the other parties, unless all of them have already arrived.
     ///
+    /// The barrier can't detect a party that never arrives, so you should prefer
+    /// [`wait_for`](Self::wait_for).
+    ///
     /// # Errors
     /// - [`LockError::Broken`] if another party left the round.
     /// - [`LockError::Deleted`] if the barrier was deleted.

@@ -15,6 +15,8 @@
 //! A candidate can attach data, such as its address, with [`DistributedLeaderElection::on_election_with`].
 //! Any client can then read or watch the leader together with its data.
 //!
+//! The cluster removes an election automatically once it has no candidates and no client has it open.
+//!
 //! # Epochs and fencing
 //!
 //! Each leadership has a [`Leadership::epoch`], which is higher than the epochs of all earlier leaders of the

@@ -26,7 +26,8 @@ pub struct DistributedCountDownLatch(Arc<Contender<Latch>>);
 impl DistributedCountDownLatch {
     /// Decreases the count by `by` and returns the remaining count.
     ///
-    /// The count never goes below zero. When it reaches zero, the latch opens permanently.
+    /// The count never goes below zero. When it reaches zero, the latch opens permanently. If the call fails
+    /// with an unknown outcome, retrying it may count the step twice.
     ///
     /// # Errors
     /// Returns [`LockError::Deleted`] if the latch was deleted.

@@ -13,6 +13,9 @@
 //! - If an operator revokes the lock, the holder's waiting requests move to the back of the queue.
 //! - A client of the HTTP API waits by repeating its request, and can be overtaken between two requests.
 //!
+//! The cluster removes a lock automatically once no client has it open, holds it or waits for it. You can
+//! therefore use a separate lock for each order or user without leaving anything behind.
+//!
 //! # Losing the lock
 //!
 //! If the cluster doesn't hear from the holder for a whole session timeout, it expires the session and gives

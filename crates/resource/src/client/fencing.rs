@@ -17,6 +17,9 @@ use crate::wire::marks::marked_operation;
 /// A value that carries a fencing token, such as a lock guard.
 pub trait Fencing {
     /// Returns the fencing token, together with the ID of the lock that issued it.
+    ///
+    /// To let another process write on the holder's behalf, send it this value. The value is serializable,
+    /// and `fenced` accepts it in place of a guard.
     fn fencing_token(&self) -> FencingToken;
 
     /// Returns the cluster that issued the token, if it is known. A guard knows its cluster, but a bare token

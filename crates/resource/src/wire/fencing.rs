@@ -48,7 +48,8 @@ pub enum FenceRefusal {
     /// The lock no longer exists, because it was deleted or was removed while no client had it open.
     #[error("the lock was deleted")]
     NoSuchLock,
-    /// The lock never issued this token.
+    /// The lock never issued this token, or the token was released before any client of the cluster first
+    /// used fencing.
     #[error("the lock has not granted this token")]
     NotAToken,
     /// The resource is already fenced by the maximum number of different locks.

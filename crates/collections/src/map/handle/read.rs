@@ -75,6 +75,7 @@ assert_eq!(map.len().await?, 1);
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
+    #[doc(alias = "size")]
     pub fn len(&self) -> impl Future<Output = Result<u64, MapError>> + Send + use<K, V> {
         let len = self.backend.len(self.consistency);
         async move { Ok(len.await?.1) }

@@ -66,6 +66,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// - Returns [`ResourceError::Refused`] if the encoded item can't be decoded again as a `T`.
     ///
     #[doc = atomix_resource::errors_doc!(write)]
+    #[doc(alias = "offer")]
     pub fn push<Q>(&self, item: &Q) -> impl Future<Output = Result<(), QueueError>> + Send + use<T, Q>
     where
         T: Borrow<Q>,
@@ -145,6 +146,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// error contains its value.
     ///
     #[doc = atomix_resource::errors_doc!(effect)]
+    #[doc(alias = "poll")]
     pub fn pop(&self) -> impl Future<Output = Result<Option<T>, QueueError>> + Send + use<T> {
         let pop = self.writer.command(&Pop {});
         async move { pop.await?.1.map(|value| read_after(Effect::Done, &value)).transpose() }

@@ -67,6 +67,10 @@ assert!(election.is_leader(leadership.epoch()).await?);
     /// Whenever this candidate is the leader, other clients can get the data from
     /// [`leader_with_data`](Self::leader_with_data) or [`watch_with_data`](Self::watch_with_data). In all
     /// other respects, this method works like [`on_election`](Self::on_election).
+    ///
+    /// Clients read the leader and its data together, so they never see a new leader with the old address. To
+    /// change the data, you must resign, drop the `Elections` and register again. Anyone with the `read`
+    /// permission can see the data, so it must not contain secrets.
     #[doc = example!(r#"
 let mut elections = election.on_election_with("10.0.0.7:80").await?;
 let leadership = elections.next().await?;
@@ -131,7 +135,7 @@ impl DistributedLeaderElection {
     /// Starts a watch that yields the leader and its data whenever the leader changes.
     ///
     /// The first item is the current leader. The watch continues after the client recovers from a lost
-    /// session.
+    /// session. Each watch sends one query whenever the leader changes.
     #[doc = example!(r#"
 let mut leaders = election.watch_with_data().await?;
 assert_eq!(leaders.next().await?, None); // There is no leader yet.
