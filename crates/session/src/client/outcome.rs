@@ -71,7 +71,7 @@ pub enum NotDone {
     /// message lists them.
     #[error("the session has ended{}", BlockingGuards)]
     SessionEnded,
-    /// A query timed out, or a command timed out while it was held back because too many calls were in flight.
+    /// A query timed out, or a command timed out while the client held it back under backpressure.
     #[error("timed out")]
     TimedOut,
     /// The session ended before the command was sent, and the client is opening a new session. A retry may
