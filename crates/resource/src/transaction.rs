@@ -61,10 +61,20 @@
 //! Reads are always linearizable, even if their handle is set to a weaker consistency level. If you start
 //! several reads before you await the first one, they share one round trip.
 //!
+//! Reads of a queue or a custom resource can't see the transaction's writes, so they fail if they come after
+//! one. Custom resources also aren't part of the snapshot on which a read-only closure continues, so each
+//! read of one checks all earlier reads again.
+//!
 //! # Events
 //!
 //! All events from one transaction have the same log index. A view shows either all of a transaction's
 //! changes to its resource or none of them.
+//!
+//! A watch receives one change for each key or value that changed, even if the transaction wrote it several
+//! times. A watch on a counter receives the new number after each write that changes it.
+//!
+//! If one transaction sends more than 3.5 MiB of events to a client's watches, they end as lagged. If its
+//! other events for one client don't fit in a frame, the transaction is rejected.
 //!
 //! # Limits
 //!
@@ -73,6 +83,11 @@
 //! - Like any other command, a transaction can contain at most 1 MiB of keys and values.
 //! - A transaction can read at most [`READ_BYTES`], and can receive at most [`RESULT_BYTES`] in one round
 //!   trip.
+//! - A transaction can contain only one command for each custom resource, not counting commands that are
+//!   marked `repeatable`.
+//! - [`Transaction::require_held`] can't be the only part.
+//! - A server keeps at most 64 snapshots for read-only closures, and 16 for each session. Each lasts up to
+//!   30 seconds, or until the leader changes. Without a snapshot, a closure can keep conflicting with writes.
 //! - Each part requires the same permission as it would outside a transaction.
 //! - While any server runs a version of Atomix that doesn't support transactions, they fail as *not done*.
 //!

@@ -68,6 +68,13 @@
 //! A queue that allows only [one attempt](QueueSettings::attempts) is stricter. In such a queue, every run of
 //! the handler uses up the attempt, unless the handler postpones its task.
 //!
+//! ## Submitting many tasks from a handler
+//!
+//! A handler that fails halfway through a long series of submissions repeats them in its next run. To submit
+//! each task exactly once, have the handler submit one small batch, along with a follow-up task for the rest,
+//! in a transaction that also [completes its own task](Attempt::within). Keep the batch well below the target
+//! queue's capacity. If that queue is full, nothing changes and the task is postponed.
+//!
 //! ## When a worker loses a task
 //!
 //! Only one worker owns a task at a time. A worker can lose its task, for example when its session expires,

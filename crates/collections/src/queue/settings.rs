@@ -203,6 +203,9 @@ impl QueueSettings {
     ///
     /// All of the attempts that a period allows may start in one burst. For an even pace, choose a short
     /// period, such as 10 per second instead of 600 per minute.
+    ///
+    /// Your handlers' requests can arrive closer together than their tasks started. If a partner allows at
+    /// most five calls in any second, you should therefore leave a margin, such as one task per 250 ms.
     #[must_use]
     #[doc(alias = "throttle")]
     pub fn rate_limit(mut self, tasks: u32, period: Duration) -> Self {

@@ -17,8 +17,11 @@
 //! A client watches the group for as long as it holds a [`Members`] view or a [`MemberStream`]. By the time
 //! `join` completes, every live client that is watching already knows about the new member.
 //!
-//! An unresponsive watcher can therefore delay a join, by at most its session timeout. A client that only
-//! opened the group or listed its members never delays a join.
+//! An unresponsive watcher can therefore delay a join, by at most its session timeout. A client whose view
+//! has fallen too far behind doesn't, and sees the change once the view reloads. Listing the members counts
+//! as watching only if the list is 64 KiB or larger, because it is then read through a temporary view.
+//!
+//! After a session recovery, a stream doesn't report a member that joined and left again in the meantime.
 //!
 //! # Running tasks on a member
 //!

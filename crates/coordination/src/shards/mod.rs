@@ -20,6 +20,15 @@
 //! joins takes only its share. When a member leaves, only its own shards move. During a [rolling
 //! deployment](ShardMember::release), rebalancing can be postponed so that each shard moves only about once.
 //!
+//! A *share* is the number of shards divided by the number of running members. However many others join or
+//! crash, a member that keeps running gets its share, rounded down, within two minutes plus two session
+//! timeouts. The shards of a member that has run for two session timeouts never go to a member that would
+//! then have more than two shares. A leader change restarts those timeouts, and both limits leave out shards
+//! that are reserved for a restart or being tested on another member.
+//!
+//! There are no weights or zones. The cluster treats all shards as equally expensive, and all members as
+//! equally capable.
+//!
 //! # Restarts and standby processes
 //!
 //! Restarting a process doesn't move its shards. When the process exits, its shards are reserved for a [grace
@@ -35,11 +44,33 @@
 //! If the shard works there, it remains there for a while. If it fails there too, it moves back, and `atomix
 //! doctor` reports it.
 //!
+//! A shard is tested after three failures that span at least 5 seconds, each within a minute of the previous
+//! one. A restart counts as a failure of all of the member's shards, so they are tested in small batches, and
+//! a batch that fails is reported as a whole. Errors from a full Atomix quota, disk or queue don't count. The
+//! cluster forgets a member's failures when the member restarts with another [release](ShardMember::release),
+//! hands off its shards, is removed, or outlasts its grace period.
+//!
 //! A member that hangs when it is asked to give up a shard loses its session, as described for
 //! [`ShardMember::stop_timeout`].
 //!
-//! The cluster also limits how many shards an instance in a crash loop can tie up. For those rules, see the
-//! Shards page of the guide (`docs/guide/shards.md`).
+//! # Crash loops
+//!
+//! An instance that keeps crashing could collect a share under each new name. The cluster detects a *crash
+//! loop* when a process exits *early* without a handoff, and a name that joined after that exit does the
+//! same. Early means within two minutes plus the grace period and two session timeouts, which is 140 seconds
+//! by default. The loop ends once that much time passes without an early exit.
+//!
+//! During a loop, a new name *waits* until it has run for two session timeouts, and is shown as suspended.
+//! Instances of the longest-running version don't wait, unless that version had one of the exits. Members
+//! without a release all count as one version.
+//!
+//! - No shards are taken from other members for a waiting member. However, if all running members are
+//!   waiting, they divide the shards evenly.
+//! - When a member that isn't waiting leaves, its shards go to the others that aren't waiting, until each has
+//!   two shares. The waiting members get the rest.
+//! - A waiting member has no grace period.
+//! - When its wait ends, a member gets shards as if it had just joined, and the names that exited early lose
+//!   the rest of their grace periods.
 //!
 //! # Example
 #![doc = example!(r#"

@@ -196,6 +196,9 @@ impl GatewayBuilder {
 
     /// Sets the quota for the memory used by keys, their history and leases. Puts and new leases are rejected
     /// above the quota. The default is 2 GiB.
+    ///
+    /// Each version of a key and each lease counts as 384 bytes in addition to its data. Each gateway applies
+    /// its own quota to the requests that it receives, so all of them should have the same one.
     pub fn quota(mut self, bytes: u64) -> Self {
         self.quota = bytes;
         self

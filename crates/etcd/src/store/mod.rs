@@ -2,8 +2,11 @@
 //! the leases.
 //!
 //! The store knows nothing about HTTP or protobuf. Its operations have their own types, so adding a field
-//! from etcd's API never changes the format of a released command. See `docs/internals/etcd.md` for the
-//! design.
+//! from etcd's API never changes the format of a released command.
+//!
+//! A transaction can read any number of keys, but a command's response must fit in one frame, and a long read
+//! would delay all other requests. A command therefore *defers* its large reads. It returns a position in the
+//! history, and the gateway reads the keys as of that position from its own server's copy.
 //!
 //! The store maintains these invariants:
 //!

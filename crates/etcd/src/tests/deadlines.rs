@@ -1,7 +1,8 @@
 //! Tests what a call does when its deadline expires, for each stage in which a call can wait.
 //!
-//! The expected times and errors come from `docs/operations/etcd.md`. Of the errors, `request timed out`
-//! means that a write may have taken effect, and `no leader` in response to a new call means that it didn't.
+//! The expected times and errors come from `docs/operations/etcd.md` and the crate's documentation. Of the
+//! errors, `request timed out` means that a write may have taken effect, and `no leader` in response to a new
+//! call means that it didn't.
 
 use std::convert::identity;
 use std::io;

@@ -1,5 +1,8 @@
 //! Sends the same random requests to Atomix and to etcd, and compares their responses, errors and watch
 //! events.
+//!
+//! The comparison skips the requests and fields in which the two are known to differ, which the documentation
+//! of `atomix-etcd` and `docs/operations/etcd.md` list.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

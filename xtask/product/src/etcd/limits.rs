@@ -1,5 +1,7 @@
 //! Sends oversized and malformed requests to servers whose memory is capped. Each request must get a clear
 //! response, and none may cause an election.
+//!
+//! This task needs a release build, so run it with `cargo run --release -p xtask -- etcd limits`.
 
 use std::fs;
 use std::time::{Duration, Instant};

@@ -29,6 +29,9 @@ where
     /// [`MapChange::Removed`](crate::map::MapChange::Removed). An entry never expires early. It can expire
     /// late, because the cluster's clock pauses while there is no leader.
     ///
+    /// Expired entries are also removed in small batches, so some are late if many expire at once. You can
+    /// pass any duration, including `Duration::MAX`.
+    ///
     /// # Errors
     /// - Fails with [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong) if the encoded key is too
     ///   long.

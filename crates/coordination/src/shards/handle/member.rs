@@ -73,8 +73,8 @@ impl ShardMember {
     /// Rebalancing resumes when only one version is left, or two minutes after a member last left or a member
     /// of a newer version joined. No member goes without its share for longer than those two minutes.
     ///
-    /// During a crash loop, a new member may first have to wait for two session timeouts. See the Shards page
-    /// of the guide (`docs/guide/shards.md`).
+    /// The cluster doesn't compare version numbers, so a rollback works in the same way. During a [crash
+    /// loop](crate::shards#crash-loops), a new member may first have to wait for two session timeouts.
     pub fn release(self, release: impl Into<String>) -> Self {
         ShardMember { release: Some(release.into()), ..self }
     }

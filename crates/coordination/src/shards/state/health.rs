@@ -5,6 +5,11 @@
 //! for a while. If it fails there too, it is *faulty* and moves back home.
 //!
 //! This module never changes a shard's slot, so the regular assignment applies again as soon as a loan ends.
+//!
+//! A test has to last long enough for the failure to happen again, so it runs for twice the interval between
+//! the shard's last two failures. One failure in the minute after a loan ends starts another test. A faulty
+//! shard isn't tested again until it has gone a minute without failing, so a bad record normally crashes only
+//! one substitute.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -234,6 +239,9 @@ impl Shards {
     /// Returns the members that are healthy enough to test a failing shard. Each entry is a shard count and a
     /// member ID, so the least loaded member comes first. If the set is empty, all members probably have the
     /// same problem.
+    ///
+    /// A member is healthy if it is running, hasn't restarted within `FAILURE_WINDOW`, and at most half of
+    /// its own shards are failing. It also must not be a likely part of a crash loop.
     fn substitutes(&self, now: ClusterTime, cases: &[(ShardId, Case)]) -> BTreeSet<(usize, MemberId)> {
         let is_failing =
             |case: &&Case| case.substitute().is_some() || now.since(case.last) < case.healthy_after();

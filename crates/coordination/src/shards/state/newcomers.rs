@@ -4,7 +4,8 @@
 //! The servers can't tell which names belong to the same instance, but they know that those names never run
 //! at the same time. We therefore detect a *crash loop* when a process exits early, and a member that joined
 //! after that exit then exits early too. Instances that a deployment kills were running at the same time, so
-//! they don't look like a crash loop.
+//! they don't look like a crash loop. Neither does a member that keeps restarting under its own name, which
+//! `health` deals with instead.
 //!
 //! During a crash loop, a new name *waits* until it is *established*, two session timeouts after it joined.
 //! By then, the sessions of the instance's earlier names have expired, and we end their grace periods. The

@@ -3,6 +3,9 @@
 //! In this module, a *release* is an application version, which a process reports as a label in its terms.
 //! Every join or departure can extend the pause, so each member that lacks its share has a deadline of its
 //! own.
+//!
+//! A restart within the grace period neither starts nor extends a deployment, and neither does a join of the
+//! longest-running release. A release's age counts from its first join, for as long as any member has it.
 
 use std::time::Duration;
 

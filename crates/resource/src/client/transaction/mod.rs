@@ -72,12 +72,17 @@ impl Transaction {
     /// repeats the task's write. None of those writes is undone when `run` finally fails. To avoid this,
     /// write through `within`, or spawn the task after `run` has returned.
     ///
+    /// A write through a second client counts as another writer's at the first conflict, so that a test can
+    /// cause a conflict on purpose. If it happens again, the closure is not run again.
+    ///
     /// # Contention
     /// Writers can't starve a closure that only reads from built-in resource types, because such a closure
     /// continues on a snapshot.
     ///
     /// After three conflicts, a closure gets a reservation. Other closures that would change what it read
     /// then wait for it, for at most 4 seconds. Plain writes never wait for a reservation.
+    ///
+    /// To get a reservation, the client needs write permission for the paths at which the conflicts occurred.
     ///
     /// # Errors
     /// - If the closure returns an error, the transaction is abandoned and that error is returned.

@@ -1,5 +1,9 @@
 //! `cargo xtask etcd faults`: runs writers, readers, watchers, lease holders and compaction concurrently
 //! while servers are killed, frozen and partitioned.
+//!
+//! Every response must agree with one history that applies each write once, and with the real-time order of
+//! the requests. Every watch must get exactly its events. With `--mutant`, the task must fail for each
+//! planted bug named `etcd_*`.
 
 mod actors;
 mod history;

@@ -29,6 +29,13 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// the queue, a quota or a disk is full, the submission is delayed. If the client recovers from a lost
     /// session, the schedule continues in the new session.
     ///
+    /// An instance whose clock is far ahead submits runs early, and they aren't submitted again when their
+    /// real time comes. With `Missed::All`, it submits all of the runs that it skipped over at once, and the
+    /// other instances then submit nothing. To avoid a gap, correct the clock and then call
+    /// [`forget_schedule`](Self::forget_schedule).
+    ///
+    /// If you change a schedule's times, the new times apply only from then on.
+    ///
     /// ```
     /// # use std::time::Duration;
     /// # use atomix_collections::DistributedTaskQueue;

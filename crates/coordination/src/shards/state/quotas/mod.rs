@@ -62,6 +62,8 @@ pub(super) fn total(quotas: &Quotas) -> usize {
 /// win. An absent member keeps up to its share but gains nothing, because it has no process to work on more
 /// shards.
 ///
+/// The price of using ranks is that a join may move one more shard than is strictly necessary.
+///
 /// Log entries of older versions use this function too, so its results must not change.
 pub(super) fn even(shards: usize, mut loads: Vec<Load>) -> Quotas {
     loads.sort_by_key(|load| (Reverse(load.shards), load.is_absent, load.member));
