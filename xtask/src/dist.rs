@@ -4,6 +4,8 @@
 //! The task arranges all files as they would be installed under `/usr/local`. `tar` archives that directory,
 //! and `cargo deb` picks up the same files using the list in `crates/cli/Cargo.toml`. The server's wheel
 //! contains the binary and its licenses.
+//!
+//! Removing the Debian package stops the server. Even purging it keeps the data directory and the backups.
 
 use std::collections::BTreeSet;
 use std::env::consts::{ARCH, OS};

@@ -6,6 +6,14 @@
 //! A change to the rules applies to all commands and linearizable reads that start after the change
 //! completes. Followers receive the change through the log, like any other write.
 //!
+//! Any client with a rule can read the cluster's status, and can release what it already holds. With TLS, the
+//! client of an embedded server has every permission. A client that can only read can't create a resource
+//! that has data or settings, so it can open an empty queue without settings only while another client has it
+//! open.
+//!
+//! If you make a client read-only while it is disconnected, it doesn't learn about its shorter session
+//! timeout, and may trust its views until the previous timeout has passed. Its locks remain safe.
+//!
 //! ```
 //! use atomix_resource::permissions::{DistributedPermissions, Permissions, Right, Rule};
 //! use atomix_testkit::loopback::{Loopback, ready};

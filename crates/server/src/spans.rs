@@ -2,6 +2,11 @@
 //!
 //! The engine can't use `tracing`, so this module follows commands by inspecting the engine's inputs and
 //! outputs. It decodes nothing while the spans are disabled.
+//!
+//! A `serve` span has the event `received`, then `logged` when the leader starts to write the command,
+//! `durable` when it has synced it, and `replied`. The middle two may be missing if the followers commit the
+//! entry first. A span ends with `refused` if the command wasn't logged, or with `abandoned` if this server
+//! won't respond. A retried command can have several spans, and queries have none.
 
 use std::collections::BTreeMap;
 use std::mem;

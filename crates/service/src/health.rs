@@ -1,4 +1,10 @@
 //! Responds to requests for `/metrics`, `/live` and `/ready`.
+//!
+//! `/ready` follows [`Status::is_ready`] with two exceptions, so that a load balancer never removes every
+//! server while the cluster can still serve. A server that was started with seeds passes during an election,
+//! for at most five maximum election timeouts, as long as it can reach a majority. A server with a full disk
+//! passes once full disks make the whole cluster reject writes, so that clients can still renew their
+//! sessions and delete data.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

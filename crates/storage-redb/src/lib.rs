@@ -4,6 +4,9 @@
 //! because each commit rewrites pages from leaf to root and syncs twice, and because opening the database
 //! reads the whole file.
 //!
+//! Unlike the file storage, it doesn't keep space free for the next snapshot, so you must set a quota that
+//! fits the volume.
+//!
 //! ```
 //! use atomix_protocol::{Identity, Incarnation, WriteBatch};
 //! use atomix_storage::Storage;

@@ -117,6 +117,9 @@ impl TlsFiles {
     ///
     /// The two paths can refer to the same file. Put any intermediate certificates after your own certificate
     /// in its file.
+    ///
+    /// The key can be ECDSA P-256 or P-384, Ed25519, or RSA with 2048 to 4096 bits, in PKCS#8, PKCS#1 or SEC1
+    /// format.
     pub fn identity(mut self, certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         self.identity = Some((Source::File(certificate.into()), Source::File(key.into())));
         self.ca_key = None;
@@ -146,6 +149,10 @@ impl TlsFiles {
     /// By default, the transport uses the process's default provider if one is installed when the transport
     /// is created, and aws-lc-rs otherwise. If you later replace the transport's files, it keeps its provider
     /// unless the new `TlsFiles` sets one.
+    ///
+    /// If your application also enables the `ring` feature of rustls, then rustls can't choose a provider for
+    /// your other TLS connections. You must call `CryptoProvider::install_default` at the start of `main` in
+    /// that case.
     ///
     /// ```
     /// use atomix_transport_tls::TlsFiles;

@@ -11,6 +11,14 @@
 //! This crate doesn't check permissions, or whether a server's `NAME` matches its ID. The server's engine
 //! does both.
 //!
+//! The server name `*` stands for every server, so removing a member doesn't revoke such a certificate. A CA
+//! is trusted for as long as it is in the CA file, even after its own certificate has expired.
+//!
+//! Every connection needs a full handshake, because sessions are never resumed. The default provider prefers
+//! the post-quantum key exchange X25519MLKEM768. An open connection keeps its certificate after a rotation,
+//! and closes just before that certificate expires. Clients then reconnect without failing any writes, but a
+//! message bus request that is in flight has an unknown outcome.
+//!
 //! The source code is organized as follows:
 //!
 //! | Module | Purpose |

@@ -1,4 +1,4 @@
-# Generated from the Helm chart by `cargo xtask chart` (checksum e2cafeeb). Edit a copy.
+# Generated from the Helm chart by `cargo xtask chart` (checksum 6a0be9dd). Edit a copy.
 ---
 # Source: atomix/templates/backup.yaml
 apiVersion: v1

@@ -4,8 +4,10 @@ name: atomix
 x-server: &server
   # All services share the image that atomix-0 builds, so that the backup job has the servers' version.
   image: atomix:0.2.0
-  # There is no public image, so don't look for this name on Docker Hub.
+  # There is no public image, so don't look for this name on Docker Hub. To use an image from your own
+  # registry, change `image`, and remove this line and `build`.
   pull_policy: never
+  # Remove this to use your Docker daemon's logging driver.
   logging:
     driver: json-file
     options: { max-size: 10m, max-file: "5" }
@@ -28,6 +30,7 @@ x-server: &server
 
 x-settings: &settings
   ATOMIX_LISTEN: "0.0.0.0:8701"
+  # Choose the name before the first start. It keeps servers and clients from using the wrong cluster.
   ATOMIX_CLUSTER_NAME: "production"
   ATOMIX_SEEDS: "atomix-0:8701,atomix-1:8701,atomix-2:8701"
   ATOMIX_DATA_DIR: "/var/lib/atomix"

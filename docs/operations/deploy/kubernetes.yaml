@@ -1,4 +1,4 @@
-# Generated from the Helm chart by `cargo xtask chart` (checksum 9a8657bd). Edit a copy.
+# Generated from the Helm chart by `cargo xtask chart` (checksum 490ed7db). Edit a copy.
 ---
 # Source: atomix/templates/servers.yaml
 apiVersion: policy/v1

@@ -2,7 +2,7 @@
 //!
 //! Each manifest starts with a checksum of the chart and of its own text, which lets a test detect a stale or
 //! edited manifest even on a machine without Helm. Other tests check that the chart still accepts every
-//! released value, and that the manual lists every value.
+//! released value, and that `values.yaml` lists every value.
 
 #[cfg(test)]
 mod rendering;
@@ -137,14 +137,23 @@ mod tests {
     }
 
     #[test]
-    fn the_manual_lists_every_value() {
-        let schema = fs::read(root().join(FOLDER).join("chart/values.schema.json")).unwrap();
-        let page = fs::read_to_string(root().join("docs/operations/kubernetes.md")).unwrap();
-        let rows = page.lines().filter_map(|line| line.strip_prefix("| ")?.split('|').next());
-        let listed = String::from_iter(rows);
+    fn the_values_file_lists_every_value() {
+        let chart = root().join(FOLDER).join("chart");
+        let schema = fs::read(chart.join("values.schema.json")).unwrap();
+        let values = fs::read_to_string(chart.join("values.yaml")).unwrap();
+        let mut path: Vec<&str> = Vec::new();
+        let mut listed: Vec<String> = Vec::new();
+        for line in values.lines() {
+            // A value without a default is listed as a comment.
+            let Some((key, _)) = line.trim_start_matches([' ', '#']).split_once(':') else { continue };
+            if key.chars().all(char::is_alphanumeric) {
+                path.truncate((line.len() - line.trim_start().len()) / 2);
+                path.push(key);
+                listed.push(path.join("."));
+            }
+        }
         for name in value_names(&serde_json::from_slice(&schema).unwrap()) {
-            let is_listed = listed.contains(&format!("`{name}`")) || listed.contains(&format!("`{name}."));
-            assert!(is_listed, "add `{name}` to the table of values");
+            assert!(listed.contains(&name), "add `{name}` to values.yaml");
         }
     }
 

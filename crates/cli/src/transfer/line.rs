@@ -1,4 +1,4 @@
-//! The lines of an export. `docs/reference/export-format.md` describes them for users.
+//! The lines of an export. `docs/reference/formats.md` describes them for users.
 
 use atomix::queue::Returned;
 use atomix::resource::encoding::Any;

@@ -2,6 +2,11 @@
 //!
 //! The leader checks each command before logging it. A command that may add data is rejected if the state has
 //! reached a quota. If only the commands in flight could reach it, the client is told to retry.
+//!
+//! `Growth` says which commands are still accepted. A few of them add data that counts toward the quota,
+//! because rejecting it would halt work: a task's last error messages, shard members in their grace period, a
+//! value's TTL, and the idempotency records of deletions. An operator may therefore have to delete more than
+//! expected before writes resume.
 
 use std::collections::VecDeque;
 

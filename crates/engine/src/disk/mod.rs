@@ -3,6 +3,10 @@
 //! When the disk is full, the leader still logs a limited amount into the reserved space, so that clients can
 //! delete data (D9). There is one budget for *newcomers*, which are new sessions and their first commands,
 //! and one for other commands.
+//!
+//! The budgets are renewed with each snapshot. If other files leave no space for one, clients that keep
+//! retrying use up the second budget, and their commands then time out. An operator can still list and delete
+//! resources, because each `atomix` command opens a new session.
 
 pub(crate) mod repair;
 pub(crate) mod scrub;

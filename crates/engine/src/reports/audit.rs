@@ -2,6 +2,10 @@
 //!
 //! Every server reports the audited commands that it applies. A request without a session is reported only by
 //! the server that handles it.
+//!
+//! A server doesn't report a command that was already in its log when it started, that it received as part of
+//! a snapshot, or that reached it more than two seconds late. The other servers have those records. Records
+//! aren't rate limited, so an application that clears a map very often should remove its keys instead.
 
 use atomix_protocol::change::Change;
 use atomix_protocol::overview::ClientInfo;

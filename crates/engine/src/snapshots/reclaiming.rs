@@ -4,6 +4,11 @@
 //! A normal snapshot leaves the previous snapshot and its log on the disk. A *reclaiming* snapshot replaces
 //! those too. Storage first starts a new log segment, so that the snapshot can cover all earlier segments
 //! completely.
+//!
+//! Under steady writes, a data directory with two snapshots and their log can reach about five times the size
+//! of a snapshot. Storage always keeps space for the next snapshot, so the largest state that fits is a
+//! little less than half of the volume. After a reclaiming snapshot there is no older one to fall back on, so
+//! the leader has to repair it if it becomes corrupt.
 
 use core::time::Duration;
 

@@ -6,6 +6,18 @@
 //! The estimates assume the worst of the common cases, in which tree nodes are half full because the keys
 //! were inserted in ascending order. `cargo xtask bench quota` compares the estimates with the memory use of
 //! real servers.
+//!
+//! The manual's page on capacity has the figures for common items. The others are roughly as follows:
+//!
+//! | Item | Memory |
+//! |---|---|
+//! | A map value above 1 KiB | 300 more bytes |
+//! | A task's key, group, delay and a few headers | Up to 1 KiB more |
+//! | An idempotency record | 350 bytes, plus the response |
+//! | A key or revision in the etcd gateway | 384 bytes, plus the key and the value |
+//! | A shard | 120 bytes |
+//! | A group, or a set of shards | 5 KiB |
+//! | A custom resource | Its encoded size, plus up to 256 bytes for each item in its outermost collections |
 
 /// The number of items in one node of an [`OrdMap`](imbl::OrdMap) or an [`OrdSet`](imbl::OrdSet).
 const NODE_ITEMS: usize = 16;
