@@ -18,6 +18,9 @@ Works on locks, semaphores, elections and shards. Waiting clients keep their pla
 one in line takes over. An elected leader that you revoke goes to the back of the line of
 candidates.
 
+Revoking a shard doesn't move it. The same member gets it again with a new token, which restarts its
+handler. To move a member's shards, use `atomix shards remove`.
+
 Use --token to make sure that you only revoke the holder you mean, even if you retry the command or
 the lock changes hands in the meantime. `atomix lock status` shows the holder's session and fencing
 token, and `atomix holders` shows which client it is.
