@@ -8,7 +8,9 @@ import pytest
 
 from atomix_client import Client, NotDone, Unavailable, Unknown
 from atomix_client._core.endpoint import Endpoint
-from tests.support.servers import WAIT, reserve_address
+from atomix_client._core.request import Request
+from atomix_client._sync._handle import read
+from tests.support.servers import WAIT, Dev, reserve_address, until
 
 HEAD = b'HTTP/1.1 200 OK\r\nCONTENT-TYPE: application/json\r\nETag: "1"\r\n'
 WHOLE = HEAD + b"Content-Length: 2\r\n\r\n17"
@@ -24,7 +26,7 @@ def serve(stack: ExitStack, answers: list[bytes], host: str = "127.0.0.1") -> tu
     def answer() -> None:
         with suppress(OSError):
             while True:
-                with listener.accept()[0] as client:
+                with listener.accept()[0] as client, suppress(ConnectionError):
                     requests.append(client.recv(65536))
                     client.sendall(answers[min(len(requests), len(answers)) - 1])
 
@@ -39,6 +41,8 @@ def serve(stack: ExitStack, answers: list[bytes], host: str = "127.0.0.1") -> tu
         HEAD + b"Transfer-Encoding: chunked\r\n\r\n1\r\n1\r\n1\r\n7\r\n0\r\n\r\n",
         b"HTTP/1.1 103 Early Hints\r\n\r\n" + WHOLE,
         WHOLE + WHOLE.replace(b"17", b"18"),
+        WHOLE + b"junk",
+        HEAD + b"Empty:\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n17\r\n0\r\nContent-Type: text/html\r\n\r\n",
     ],
 )
 def test_each_framing_is_read_and_answers_never_mix(stack: ExitStack, first: bytes) -> None:
@@ -48,7 +52,17 @@ def test_each_framing_is_read_and_answers_never_mix(stack: ExitStack, first: byt
 
 
 @pytest.mark.parametrize(
-    "broken", [b"", b"\x16\x03no http\r\n\r\n", WHOLE[:-1], WHOLE.replace(b"json", b"xml")]
+    "broken",
+    [
+        b"",
+        b"\x16\x03no http\r\n\r\n",
+        HEAD,
+        WHOLE[:-1],
+        WHOLE.replace(b"json", b"xml"),
+        HEAD + b"Transfer-Encoding: chunked\r\n\r\n1\r\n1\r\n",
+        b"HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: other\r\n\r\n" + WHOLE,
+        pytest.param(HEAD + b"Padding: x\r\n" * 50_000 + b"\r\n17", id="huge head"),
+    ],
 )
 def test_a_broken_answer_is_retried_and_leaves_doubt(stack: ExitStack, broken: bytes) -> None:
     port, requests = serve(stack, [broken, b"HTTP/1.1 400 Bad\r\n\r\n"])
@@ -70,6 +84,21 @@ def test_ipv6_and_a_prefix_work_and_no_proxy_is_asked(
     assert requests[0].startswith(b"GET /%C3%A4/a%20b/v1/maps/entry/m?")
     assert b"\r\nHost: [::1]:%d\r\n" % port in requests[0]
     assert b"\r\nAccept-Encoding: identity\r\n" in requests[0]
+
+
+def test_a_header_cannot_start_another(stack: ExitStack) -> None:
+    port, requests = serve(stack, [WHOLE])
+    with Client(f"127.0.0.1:{port}", timeout=0.5) as atomix, pytest.raises(Unavailable):
+        read(atomix._link, Request("GET", "numbers/n", headers={"Last-Event-ID": "1\r\nOther: 2"}))
+    assert requests and not any(requests)
+
+
+def test_idle_connections_are_closed(dev: Dev, path: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("atomix_client._core.transport.IDLE_TIME", 0.2)
+    with Client(dev.url) as atomix:
+        for _ in range(2):
+            assert [atomix.number(path).get() for _ in range(3)] == [0, 0, 0]
+            until(lambda: not atomix._link.local.transport._idle)
 
 
 def test_a_host_is_named_in_ascii_and_without_its_usual_port() -> None:

@@ -1,90 +1,120 @@
-"""Compares the client's CPU time for a read, a write and a lock with kazoo and with an earlier release.
+"""Compares the CPU time of a read, a write and a lock with redis-py and with an earlier commit.
 
-Each client runs in its own process, with one caller and one server on the loopback interface. The clients
-take turns in each round.
+Each client runs in its own process, with one caller and one server on the loopback interface. Both servers
+sync every write to disk, and the clients take turns in each round. A cell shows the median microseconds of
+the client and the server, and the median ratio of their sum to that of redis-py. Set ATOMIX to an optimized
+binary, because the default is a debug build.
 """
 
 import argparse
 import os
 import shutil
+import socket
 import subprocess
 import sys
 import tempfile
+import time
 from contextlib import ExitStack
 from pathlib import Path
 from statistics import median
+from typing import NamedTuple
 
-from tests.support.servers import ROOT, Cluster, forget_environment, read_line, reserve_address, running
+from tests.support.servers import (
+    ROOT,
+    Cluster,
+    forget_environment,
+    read_line,
+    reserve_address,
+    running,
+    until,
+)
+from tools.generate import synchronous
 
-CALLS = ("read", "write", "lock")
-KAZOO = """
-import logging
-from kazoo.client import KazooClient
-logging.disable()
-client = KazooClient(address, timeout=60, connection_retry={"max_tries": -1, "max_delay": 1})
-client.start(60)
-client.create("/key", value.encode())
-def read(): assert client.get("/key")[0].decode() == value
-def write(): client.set("/key", value.encode())
-mutex = client.Lock("/lock")
+CALLS = ("write", "read", "lock")
+REDIS = """
+import redis, redis.asyncio
+client = (redis.asyncio if is_async else redis).from_url(f"redis://{address}", decode_responses=True)
+get, put, mutex = client.get, client.set, client.lock("lock")
 """
 ATOMIX = """
-from atomix_client import Client
-client = Client(address)
+from atomix_client import AsyncClient, Client
+client = (AsyncClient if is_async else Client)(address)
 table = client.map("/map", str)
-table.put("key", value)
-def read(): assert table.get("key") == value
-def write(): table.put("key", value)
-mutex = client.lock("/lock")
+get, put, mutex = table.get, table.put, client.lock("/lock")
 """
 PROGRAM = """
-import sys, time
+import asyncio, sys, time
 address, count, value = sys.argv[1], int(sys.argv[2]), "v" * 100
+is_async = {is_async}
 {client}
-def lock():
-    with mutex: pass
-for line in sys.stdin:
-    call = globals()[line.strip()]
-    began = time.process_time()
-    for _ in range(count): call()
-    print((time.process_time() - began) / count * 1000, flush=True)
+async def write(): await put("key", value)
+async def read(): assert await get("key") == value
+async def lock():
+    async with mutex: pass
+async def main():
+    for line in sys.stdin:
+        call = globals()[line.strip()]
+        began = time.process_time()
+        for _ in range(count): await call()
+        print(time.process_time() - began, flush=True)
+asyncio.run(main()) if is_async else main()
 """
 
 
-def start_zookeeper(stack: ExitStack, folder: Path, jar: Path) -> str:
-    address = reserve_address(stack)
+class Cost(NamedTuple):
+    """The microseconds of CPU time for one call."""
+
+    client: float
+    server: float
+
+
+class Pair(NamedTuple):
+    client: subprocess.Popen[str]
+    server: subprocess.Popen[str]
+
+    def measure(self, call: str, count: int) -> Cost:
+        before = self._server_seconds()
+        print(call, file=self.client.stdin, flush=True)
+        client = float(read_line(self.client))
+        return Cost(client / count * 1e6, (self._server_seconds() - before) / count * 1e6)
+
+    def _server_seconds(self) -> float:
+        # This is what `clock_getcpuclockid` returns on Linux. The times in /proc count only whole ticks.
+        return time.clock_gettime(~self.server.pid << 3 | 2)
+
+
+def start_redis(stack: ExitStack, folder: Path, address: str) -> subprocess.Popen[str]:
     host, port = address.split(":")
-    settings = folder / "zoo.cfg"
-    settings.write_text(
-        f"dataDir={folder}\nclientPortAddress={host}\nclientPort={port}\nadmin.enableServer=false\n"
+    flags = f"--bind {host} --port {port} --appendonly yes --appendfsync always".split()
+    server = stack.enter_context(
+        running("redis-server", *flags, "--save", "", cwd=folder, stdout=subprocess.DEVNULL)
     )
-    server = "org.apache.zookeeper.server.ZooKeeperServerMain"
-    stack.enter_context(running("java", "-cp", jar, server, settings, stdout=subprocess.DEVNULL))
-    return address
+
+    def is_listening() -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex((host, int(port))) == 0
+
+    until(is_listening)
+    return server
 
 
-def measure(client: subprocess.Popen[str], call: str) -> float:
-    print(call, file=client.stdin, flush=True)
-    return float(read_line(client))
-
-
-def report(call: str, rounds: list[list[float]]) -> None:
+def report(name: str, rounds: list[list[Cost]]) -> None:
     cells = []
-    for times in zip(*rounds, strict=True):
-        ratio = median(time / row[0] for time, row in zip(times, rounds, strict=True))
-        cells.append(f"{median(times):.2f} ({min(times):.2f} to {max(times):.2f}), {ratio:.2f}x")
-    print(f"| {call} | {' | '.join(cells)} |", flush=True)
+    for costs in zip(*rounds, strict=True):
+        ratio = median(sum(cost) / sum(row[0]) for cost, row in zip(costs, rounds, strict=True))
+        client, server = map(median, zip(*costs, strict=True))
+        cells.append(f"{client:.0f} + {server:.0f} ({ratio:.1f}x)")
+    print(f"| {name} | {' | '.join(cells)} |", flush=True)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser("python/check cost", description=__doc__)
-    parser.add_argument("--rounds", type=int, default=9)
-    parser.add_argument("--calls", type=int, default=300, help="calls in one round")
-    parser.add_argument("--before", default="fcd4782", help="commit of the package to compare with")
-    parser.add_argument("--zookeeper", type=Path, default="/usr/share/java/zookeeper.jar")
+    parser.add_argument("--rounds", type=int, default=15)
+    parser.add_argument("--calls", type=int, default=100, help="calls in one round")
+    parser.add_argument("--before", default="7678d3b", help="commit of the package to compare with")
     arguments = parser.parse_args()
-    if not (shutil.which("java") and arguments.zookeeper.exists()):
-        parser.error("needs ZooKeeper: run `apt install zookeeper`, or install Java and give --zookeeper")
+    if not shutil.which("redis-server"):
+        parser.error("needs Redis: run `apt install redis-server`")
     if min(arguments.rounds, arguments.calls) < 1:
         parser.error("--rounds and --calls must be above 0")
     forget_environment()
@@ -96,22 +126,29 @@ def main() -> None:
         )
         shutil.unpack_archive(archive, folder)
 
-        def start(client: str, address: str, root: Path) -> subprocess.Popen[str]:
-            line = (sys.executable, "-c", PROGRAM.format(client=client), address, str(arguments.calls))
+        def start(client: str, is_async: bool, address: str, root: Path) -> subprocess.Popen[str]:
+            code = PROGRAM.format(client=client, is_async=is_async)
+            line = ("-c", code if is_async else synchronous(code), address, str(arguments.calls))
             variables = os.environ | {"PYTHONPATH": str(root / "python/src")}
             return stack.enter_context(
-                running(*line, env=variables, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+                running(sys.executable, *line, env=variables, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
             )
 
         cluster = Cluster(stack, folder, 1)
         cluster.start(0)
-        url = cluster.http[0]
-        zookeeper = start_zookeeper(stack, folder, arguments.zookeeper)
-        clients = [start(KAZOO, zookeeper, ROOT), start(ATOMIX, url, ROOT), start(ATOMIX, url, folder)]
-        print(f"| ms | kazoo | the package | that of {arguments.before} |\n|---|--:|--:|--:|")
-        for call in CALLS:
-            _warm_up, *rounds = ([measure(it, call) for it in clients] for _ in range(arguments.rounds + 1))
-            report(call, rounds)
+        redis_address = reserve_address(stack)
+        redis = start_redis(stack, folder, redis_address)
+        print(f"| Call | redis-py | This package | That of {arguments.before} |\n|---|--:|--:|--:|")
+        for is_async in (False, True):
+            pairs = [Pair(start(REDIS, is_async, redis_address, ROOT), redis)]
+            for root in (ROOT, folder):
+                pairs.append(Pair(start(ATOMIX, is_async, cluster.http[0], root), cluster.servers[0]))
+            for call in CALLS:
+                _warm_up, *rounds = (
+                    [pair.measure(call, arguments.calls) for pair in pairs]
+                    for _ in range(arguments.rounds + 1)
+                )
+                report(f"{call}, asyncio" if is_async else call, rounds)
 
 
 if __name__ == "__main__":

@@ -8,6 +8,7 @@ import json
 import math
 from base64 import b64decode, b64encode
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 _USER_FIELDS = frozenset({"key", "value", "old", "data", "read", "then"})
@@ -21,13 +22,15 @@ class Verbatim:
     tagged: Any
 
 
+_encoder = partial(json.JSONEncoder, separators=(",", ":"), ensure_ascii=False, allow_nan=False)
+# `json.dumps` would build a new encoder for every call.
+_dumps = _encoder().encode
+_dumps_with_lists = _encoder(default=lambda it: list(memoryview(it))).encode
+
+
 def dumps(data: Any) -> str:
     """Returns plain JSON, in which bytes are a list of numbers. Keys always have this form."""
-    return _dumps(data, default=lambda it: list(memoryview(it)))
-
-
-def _dumps(data: Any, **options: Any) -> str:
-    return json.dumps(data, separators=(",", ":"), ensure_ascii=False, allow_nan=False, **options)
+    return _dumps_with_lists(data)
 
 
 def serialize(data: Any) -> tuple[bytes, bool]:

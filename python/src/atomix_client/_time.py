@@ -3,21 +3,22 @@
 import math
 import sys
 import time
+from collections.abc import Callable
 from datetime import timedelta
+from functools import partial
 from typing import TypeAlias
 
 Duration: TypeAlias = float | timedelta
 """A length of time, given as a number of seconds or as a `timedelta`. It must not be negative."""
 
-
-def now() -> float:
-    """Returns the time in seconds on a monotonic clock that keeps running while the machine sleeps."""
-    if sys.platform == "linux":
-        return time.clock_gettime(time.CLOCK_BOOTTIME)
-    elif sys.platform == "win32":
-        return time.monotonic()
-    else:
-        return time.clock_gettime(time.CLOCK_MONOTONIC)
+now: Callable[[], float]
+"""Returns the time in seconds on a monotonic clock that keeps running while the machine sleeps."""
+if sys.platform == "linux":
+    now = partial(time.clock_gettime, time.CLOCK_BOOTTIME)
+elif sys.platform == "win32":
+    now = time.monotonic
+else:
+    now = partial(time.clock_gettime, time.CLOCK_MONOTONIC)
 
 
 def seconds(duration: Duration | None) -> float:

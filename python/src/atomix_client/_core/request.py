@@ -6,12 +6,12 @@ attempts may have taken effect. A write that fails while in doubt raises `Unknow
 
 import json
 import re
-import uuid
+import secrets
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import Any
-from urllib.parse import quote, urlencode
+from urllib.parse import quote
 
 from .._errors import AtomixError, Denied, Fenced, Lost, NotDone, ResultLost, Unavailable, Unknown
 from .._tagged import dumps, serialize, tag, untag, untag_response
@@ -36,6 +36,15 @@ _FULL_QUEUE = re.compile(
 
 No error code identifies this case, and a partial match could come from a key, a path or a stored value.
 """
+_NOT_DIGIT = re.compile(r"\D")
+
+_quoted_route = lru_cache(256)(quote)
+
+
+def _parameter(value: object) -> str:
+    if value is True:
+        return "true"
+    return quote(value if isinstance(value, str) else dumps(value), safe="")
 
 
 @dataclass
@@ -47,6 +56,8 @@ class Reply:
     """A time just before this attempt was sent. Validities are measured from here."""
     is_tagged: bool = False
     """Whether keys and values are in tagged JSON. They always are, unless the server runs 0.1.6."""
+    read_version: int | None = None
+    """The version of the state that a read-only transaction saw, if the server reported it."""
 
     @cached_property
     def json(self) -> Any:
@@ -81,7 +92,7 @@ class Reply:
     @property
     def version(self) -> int:
         # A proxy that compresses the response may add a prefix or a suffix to the ETag.
-        return int(re.split(r"\D", self.etag.removeprefix("W/").strip('"'), maxsplit=1)[0])
+        return int(_NOT_DIGIT.split(self.etag.removeprefix("W/").strip('"'), maxsplit=1)[0])
 
     @property
     def code(self) -> str | None:
@@ -134,12 +145,10 @@ class Request:
         fields: dict[str, Any] = {**(query or {}), "tagged": is_tagged or None}
         if is_tagged and fields.get("json_key"):
             fields["key"] = dumps(tag(json.loads(fields["key"])))
-        pairs = [
-            (name, it if isinstance(it, str) else dumps(it)) for name, it in fields.items() if it is not None
-        ]
+        parameters = [f"{name}={_parameter(it)}" for name, it in fields.items() if it is not None]
         self.method = method
         self.route = route
-        self.target = f"/v1/{quote(route)}?{urlencode(pairs, quote_via=quote)}".removesuffix("?")
+        self.target = f"/v1/{_quoted_route(route)}?{'&'.join(parameters)}".removesuffix("?")
         self.headers = dict(headers or {})
         self.accept = accept
         self.wait = wait
@@ -166,7 +175,7 @@ class Request:
     def keyed(self) -> "Request":
         """Marks this request as a write, and adds an idempotency key so that it applies at most once."""
         self.is_write = True
-        self.headers["Idempotency-Key"] = uuid.uuid4().hex
+        self.headers["Idempotency-Key"] = secrets.token_hex(16)
         return self
 
     def failure(self, kind: type[AtomixError], detail: str, code: str | None = None) -> AtomixError:

@@ -58,7 +58,9 @@ class Transport:
         self._outage = Outage()
         self._calls = asyncio.Semaphore(CALLS)
         self._endpoints = {url: Endpoint(url) for url in settings.urls}
-        self._idle: dict[Wire, tuple[str, Identity | None, asyncio.TimerHandle]] = {}
+        self._idle: dict[Wire, tuple[str, Identity | None, float]] = {}
+        """The unused connections, oldest first, with their URLs, credentials and expiration times."""
+        self._sweep: asyncio.TimerHandle | None = None
 
     def avoid(self, url: str, address: Address | None) -> str:
         """Steers new attempts away from a server that failed. Returns the URL to try next."""
@@ -168,12 +170,11 @@ class Transport:
 
     def _is_answer(self, url: str, request: Request, reply: Reply) -> bool:
         """Returns whether the caller gets `reply`, or `False` to try again. Raises a final error."""
-        if reply.is_transient and reply.status >= 500:
+        if reply.status >= 500 and reply.is_transient:
             self._outage.failed(reply.sent, now(), f"{url}: {reply.detail}")
         else:
             self._outage.served(now())
-        is_decided = not (request.is_write and reply.leaves_doubt)
-        if reply.is_ok or (reply.code in request.accept and is_decided):
+        if reply.is_ok or (reply.code in request.accept and not (request.is_write and reply.leaves_doubt)):
             return True
         is_server_too_old = (
             request.novelty and reply.code in ("malformed", "no-route") and not reply.is_tagged
@@ -203,12 +204,15 @@ class Transport:
             # Don't reuse a connection after a status of 429 or higher. A load balancer that balances
             # connections would send the retry to the same server.
             if wire.status < 429 and not self.is_closed and wire.recycle():
-                self._idle[wire] = (url, request.identity, loop.call_later(IDLE_TIME, self._discard, wire))
+                self._idle[wire] = (url, request.identity, now() + IDLE_TIME)
+                self._sweep = self._sweep or loop.call_later(IDLE_TIME, self._discard_expired)
             else:
                 wire.close()
         self.throttle.note(url, request, wire.status, wire.headers)
         etag = wire.headers.get(b"etag", b"").decode("latin-1")
-        reply = Reply(wire.status, content, etag, sent, wire.is_tagged)
+        version = wire.headers.get(b"atomix-read-version", b"")
+        read_version = int(version) if version.isdigit() else None
+        reply = Reply(wire.status, content, etag, sent, wire.is_tagged, read_version)
         if reply.is_ok and content and b"json" not in wire.headers.get(b"content-type", b""):
             raise ConnectionError("the response isn't from the Atomix HTTP API")
         if reply.is_ok or (reply.problem and reply.code != "no-route"):
@@ -273,19 +277,28 @@ class Transport:
         return self.settings.credentials.current()
 
     def _reuse(self, url: str, identity: Identity) -> Wire | None:
-        for wire, (its_url, its_identity, expiry) in reversed(self._idle.items()):
+        for wire, (its_url, its_identity, _) in reversed(self._idle.items()):
             if (its_url, its_identity) == (url, identity) and wire.is_open:
-                expiry.cancel()
                 del self._idle[wire]
                 return wire
         return None
 
     def _discard(self, wire: Wire) -> None:
-        _, _, expiry = self._idle.pop(wire)
-        expiry.cancel()
+        del self._idle[wire]
         wire.close()
 
+    def _discard_expired(self) -> None:
+        self._sweep = None
+        for wire, (_, _, expiry) in list(self._idle.items()):
+            if expiry > now():
+                self._sweep = asyncio.get_running_loop().call_at(expiry, self._discard_expired)
+                return
+            self._discard(wire)
+
     def discard_idle(self) -> None:
+        if self._sweep:
+            self._sweep.cancel()
+            self._sweep = None
         for wire in list(self._idle):
             self._discard(wire)
 

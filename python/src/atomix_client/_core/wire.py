@@ -1,23 +1,18 @@
-"""A single HTTP/1.1 connection, implemented with h11 on an asyncio transport."""
+"""A single HTTP/1.1 connection on an asyncio transport."""
 
 import asyncio
 import os
 import socket
 import ssl
 from contextlib import suppress
-from typing import Any, cast
-
-import h11
+from typing import cast
 
 from .endpoint import Address, Endpoint
 from .rejection import classify_handshake_error
+from .response import ResponseReader
 
-HEAD_BYTES = 100 * 1024
-"""The maximum size of a response's status line and headers."""
-
-_END = h11.EndOfMessage()
 _BUFFER = memoryview(bytearray(256 * 1024))
-"""All connections can share one read buffer, because a single thread reads and h11 copies immediately."""
+"""All connections can share one read buffer, because a single thread reads and the parser copies the data."""
 
 
 class Wire(asyncio.BufferedProtocol):
@@ -25,9 +20,8 @@ class Wire(asyncio.BufferedProtocol):
 
     def __init__(self) -> None:
         self.address: Address | None = None
-        self.status = 0
-        self.headers: dict[bytes, bytes] = {}
-        self._http = h11.Connection(h11.CLIENT, HEAD_BYTES)
+        self._response = ResponseReader()
+        self._is_idle = True
         self._loop = asyncio.get_running_loop()
         self._pid = os.getpid()
         self._transport: asyncio.Transport | None = None
@@ -38,6 +32,14 @@ class Wire(asyncio.BufferedProtocol):
     @property
     def is_open(self) -> bool:
         return self._transport is not None and self._error is None
+
+    @property
+    def status(self) -> int:
+        return self._response.status
+
+    @property
+    def headers(self) -> dict[bytes, bytes]:
+        return self._response.headers
 
     @property
     def is_tagged(self) -> bool:
@@ -60,30 +62,27 @@ class Wire(asyncio.BufferedProtocol):
         if self._error:
             raise self._error
         assert self._transport
-        try:
-            data = self._http.send(h11.Request(method=method, target=target, headers=headers))
-        except h11.LocalProtocolError as error:
-            raise ConnectionError(f"the request isn't valid HTTP: {error}") from None
-        if content:
-            data += self._http.send(h11.Data(content))
-        self._transport.write(data + self._http.send(_END))
+        lines = [f"{method} {target} HTTP/1.1", *map(": ".join, headers)]
+        # A line break in a value would start another header. Don't quote the value, which may be a token.
+        if not ((text := "".join(lines)).isascii() and text.isprintable()):
+            raise ConnectionError("the request isn't valid HTTP: a header has an invalid character")
+        self._is_idle = False
+        self._transport.write(b"".join(("\r\n".join(lines).encode(), b"\r\n\r\n", content or b"")))
 
     async def read_head(self) -> None:
-        while type(event := await self._next()) is not h11.Response:
-            pass
-        self.status = event.status_code
-        self.headers = {name.lower(): value for name, value in event.headers.raw_items()}
+        while not self._response.has_head:
+            await self._more()
 
     async def read_chunk(self) -> bytes:
         """Returns the next chunk of the response body, or empty bytes at the end of the body."""
-        event = await self._next()
-        return bytes(event.data) if type(event) is h11.Data else b""
+        while not (self._response.chunks or self._response.is_complete):
+            await self._more()
+        return self._take()
 
     async def read_body(self) -> bytes:
-        chunks = []
-        while chunk := await self.read_chunk():
-            chunks.append(chunk)
-        return b"".join(chunks)
+        while not self._response.is_complete:
+            await self._more()
+        return self._take()
 
     def recycle(self) -> bool:
         """Prepares the connection for another request, and returns whether it can be reused.
@@ -91,10 +90,11 @@ class Wire(asyncio.BufferedProtocol):
         Reuse requires that exactly one complete response was read, so a request never gets another's
         response.
         """
-        is_complete = self._http.our_state is self._http.their_state is h11.DONE
-        if not (is_complete and self.is_open) or self._http.trailing_data[0]:
+        response = self._response
+        if not (response.is_complete and response.keeps_alive and self.is_open) or response.chunks:
             return False
-        self._http.start_next_cycle()
+        response.expect_next()
+        self._is_idle = True
         self._resume()
         return True
 
@@ -114,22 +114,21 @@ class Wire(asyncio.BufferedProtocol):
                     end.shutdown(socket.SHUT_RDWR)
             transport.abort()
 
-    async def _next(self) -> Any:
-        while True:
-            try:
-                event = self._http.next_event()
-            except h11.RemoteProtocolError as error:
-                raise self._error or ConnectionError(f"the response isn't valid HTTP: {error}") from None
-            if event is not h11.NEED_DATA:
-                return event
-            if self._error:
-                raise self._error
-            self._arrival = self._loop.create_future()
-            self._resume()
-            try:
-                await self._arrival
-            finally:
-                self._arrival = None
+    def _take(self) -> bytes:
+        content = b"".join(self._response.chunks)
+        self._response.chunks.clear()
+        return content
+
+    async def _more(self) -> None:
+        """Waits until more of the response has arrived."""
+        if self._error:
+            raise self._error
+        self._arrival = self._loop.create_future()
+        self._resume()
+        try:
+            await self._arrival
+        finally:
+            self._arrival = None
 
     def _resume(self) -> None:
         if self._is_paused and self._transport:
@@ -155,10 +154,13 @@ class Wire(asyncio.BufferedProtocol):
     def buffer_updated(self, nbytes: int) -> None:
         if self._error or not self._transport:
             return
-        if self._http.our_state is h11.IDLE:
+        if self._is_idle:
             self.close()
             return
-        self._http.receive_data(bytes(_BUFFER[:nbytes]))
+        try:
+            self._response.feed(_BUFFER[:nbytes])
+        except ConnectionError as error:
+            self._fail(error)
         if self._arrival:
             self._wake()
         elif not self._is_paused:
@@ -168,7 +170,7 @@ class Wire(asyncio.BufferedProtocol):
 
     def eof_received(self) -> None:
         if not self._error:
-            self._http.receive_data(b"")
+            self._response.feed_eof()
         self._fail(ConnectionError("the server closed the connection"))
 
     def connection_lost(self, exc: Exception | None) -> None:

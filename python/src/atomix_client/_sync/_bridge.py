@@ -38,6 +38,10 @@ def sleep(seconds: float) -> None:
     time.sleep(seconds)
 
 
+def mutex() -> threading.Lock:
+    return threading.Lock()
+
+
 def check_function(function: object) -> None:
     if not callable(function):
         raise TypeError(f"{function!r} is not callable: pass a function")

@@ -160,7 +160,7 @@ class ValueWithin(Within, Generic[V]):
         The result reflects this transaction's earlier writes. If a concurrent write changes the value
         afterward, the commit or a later read in the transaction raises `Conflict`.
         """
-        found = self._transaction._get("value", {"path": self._path}, self._codec)
+        [found] = self._transaction._get("value", [{"path": self._path}], self._codec)
         return found.value if found else None
 
     def require_absent(self) -> None:
@@ -256,7 +256,7 @@ class NumberWithin(Within):
         The result reflects this transaction's earlier writes. If the counter has a different value by the
         time of the commit or of a later read in the transaction, that call raises `Conflict`.
         """
-        row = self._transaction._read("long", {"path": self._path})
+        [row] = self._transaction._read("long", [{"path": self._path}])
         return int(row["value"])
 
     def require_value(self, value: int) -> None:

@@ -22,20 +22,25 @@ S = TypeVar("S", bound="Starting")
 async def run(job: Job[T]) -> T:
     """Runs a job on the I/O thread and waits for it. Canceling the caller also cancels the job."""
     loop = asyncio.get_running_loop()
-    alarm = asyncio.Event()
+    alarm: asyncio.Future[None] | None = None
+
+    def ring() -> None:
+        if alarm and not alarm.done():
+            alarm.set_result(None)
 
     def wake() -> None:
         # The application's event loop may already be closed.
         with suppress(RuntimeError):
-            loop.call_soon_threadsafe(alarm.set)
+            loop.call_soon_threadsafe(ring)
 
     async def wait(timeout: float) -> bool:
-        timer = loop.call_later(timeout, alarm.set)
+        nonlocal alarm
+        alarm = loop.create_future()
+        timer = loop.call_later(timeout, ring)
         try:
-            await alarm.wait()
+            await alarm
         finally:
             timer.cancel()
-        alarm.clear()
         return job.is_done
 
     try:
@@ -54,6 +59,10 @@ async def sleep(seconds: float) -> None:
     """Sleeps using a timer on the I/O thread, because freezegun freezes the application loop's timers."""
     pause = asyncio.sleep(seconds)
     await (run(Job(pause, seconds, lambda: None)) if seconds else pause)
+
+
+def mutex() -> asyncio.Lock:
+    return asyncio.Lock()
 
 
 def check_function(function: object) -> None:

@@ -1,8 +1,8 @@
 """Maps."""
 
 import json
-from collections.abc import AsyncIterator, Callable
-from typing import Any, Generic, Literal, overload
+from collections.abc import AsyncIterator, Callable, Iterable
+from typing import Any, Generic, Literal, cast, overload
 
 from .._codec import Codec, K, V, decoded
 from .._core.link import Link
@@ -43,6 +43,20 @@ class Map(Fenceable, Generic[K, V]):
         """Returns the value for `key`, or `default` if the key isn't in the map."""
         entry = await self.get_versioned(key)
         return entry.value if entry else default
+
+    @overload
+    async def get_many(self, keys: Iterable[K]) -> list[V | None]: ...
+    @overload
+    async def get_many(self, keys: Iterable[K], default: V) -> list[V]: ...
+    async def get_many(self, keys: Iterable[K], default: V | None = None) -> list[V | None] | list[V]:
+        """Returns the value for each of `keys` in order, with `default` for a key that isn't in the map.
+
+        This takes one request, and all of the values come from the same moment.
+
+        Raises:
+            NotDone: There are more than 4,096 keys, or their values total more than 3 MiB.
+        """
+        return await self.within(Transaction(self._link)).get_many(keys, cast(V, default))
 
     async def get_versioned(self, key: K) -> Versioned[V] | None:
         """Returns the value for `key` together with its version, or `None` if the key isn't in the map.
@@ -290,8 +304,24 @@ class MapWithin(Within, Generic[K, V]):
         The result reflects this transaction's earlier writes. If a concurrent write changes the entry
         afterward, the commit or a later read in the transaction raises `Conflict`.
         """
-        found = await self._transaction._get("map", self._place(key), self._values)
+        [found] = await self._transaction._get("map", [self._place(key)], self._values)
         return found.value if found else default
+
+    @overload
+    async def get_many(self, keys: Iterable[K]) -> list[V | None]: ...
+    @overload
+    async def get_many(self, keys: Iterable[K], default: V) -> list[V]: ...
+    async def get_many(self, keys: Iterable[K], default: V | None = None) -> list[V | None] | list[V]:
+        """Returns the value for each of `keys` in order, with `default` for a key that isn't in the map.
+
+        This behaves like calling `get` for each key, but reads all of the keys together, which is much
+        faster. Each key counts toward the transaction's limit of 4,096 reads, conditions and writes. The
+        values from one call may total 3 MiB.
+        """
+        if isinstance(keys, str | bytes):
+            raise TypeError("`keys` is a single string: pass a list of keys, or call `get`")
+        found = await self._transaction._get("map", [self._place(key) for key in keys], self._values)
+        return [it.value if it else default for it in found]
 
     def require_absent(self, key: K) -> None:
         """Adds the condition that `key` isn't in the map."""

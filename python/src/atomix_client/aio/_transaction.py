@@ -1,7 +1,12 @@
 """Optimistic transactions.
 
-Each read adds a condition that the data it returned is unchanged. Later reads and the commit check those
-conditions.
+Each read adds a condition that the data it returned is unchanged, and the commit checks those conditions.
+
+The application must never see data from two different states, even in a transaction that will fail. A read
+can make sure of that by checking all earlier reads again, but then the total cost is quadratic. Each such
+check therefore notes the version of the state that it saw. A later read needs no check if the cluster is
+still at that version, or if its result was written no later, because that state then had the same result.
+Absent keys and counters have no version, so they need a check whenever the cluster has moved on.
 """
 
 import re
@@ -16,7 +21,8 @@ from .._core.protection import TransactionScope
 from .._core.request import Reply, Request
 from .._errors import AtomixError, Conflict, Fenced, Lost, NotDone, Unknown, Unmet
 from .._records import Deferred
-from .._tagged import dumps, tag
+from .._tagged import dumps, tag, untag
+from . import _bridge
 from ._grant import Guard, fence_of
 from ._handle import Handle, nothing, read, write
 
@@ -26,6 +32,8 @@ if TYPE_CHECKING:
 Part = dict[str, Any]
 
 _MAX_PARTS = 4096
+_CHEAP_CHECKS = 32
+"""Checking this many earlier reads costs less than the extra request that skipping the check may cause."""
 _HELD = {"lock": "lock held", "leadership": "election held", "task": "tasks held"}
 
 
@@ -54,7 +62,14 @@ class Transaction:
     def __init__(self, link: Link) -> None:
         self._link = link
         self._seen: list[Part] = []
-        self._rows: dict[str, Any] = {}
+        self._seen_at: int | None = None
+        """The version of a state in which all of `_seen` is true. A 0.1.6 server doesn't report one."""
+        self._reading = _bridge.mutex()
+        """Makes concurrent reads take turns, because each must be consistent with all of the others."""
+        self._rows: dict[tuple[str, str, str | None], Any] = {}
+        """The results of the reads, by resource type, path and key."""
+        self._writes: dict[str, dict[str | None, Part]] = {}
+        """The net effect of the writes, by path and key. A write to a whole resource has no key."""
         self._originals: dict[tuple[str, str | None], Original[Any]] = {}
         """The values that were read and not removed since, by path and key."""
         self._plain_reads: dict[tuple[str, str | None], Part] = {}
@@ -193,12 +208,25 @@ class Transaction:
 
     def _add(self, effect: Part, parse: Callable[[Any], V]) -> Deferred[V]:
         self._check_open()
+        if effect["op"].startswith(("map ", "value ", "long ")):
+            self._note_write(effect)
         self._effects.append(effect)
         return Deferred(self._results, len(self._effects) - 1, parse)
 
-    async def _get(self, kind: str, place: Part, codec: Codec[V]) -> Original[V] | None:
-        """Reads a value, and remembers it in case the transaction writes it back."""
-        row = await self._read(kind, place)
+    def _note_write(self, effect: Part) -> None:
+        writes = self._writes.setdefault(effect["path"], {})
+        if effect["op"] == "long add" and "value" in (earlier := writes.get(None, {})):
+            effect = earlier | {"value": earlier["value"] + effect["value"]}
+        if "key" not in effect:
+            writes.clear()
+        writes[_key_of(effect)] = effect
+
+    async def _get(self, kind: str, places: list[Part], codec: Codec[V]) -> list[Original[V] | None]:
+        """Reads values, and remembers them in case the transaction writes them back."""
+        rows = await self._read(kind, places)
+        return [self._remember(place, row, codec) for place, row in zip(places, rows, strict=True)]
+
+    def _remember(self, place: Part, row: Any, codec: Codec[V]) -> Original[V] | None:
         if row is None:
             return None
         original = Original(codec, row["value"], place["path"], _key_of(place))
@@ -222,42 +250,60 @@ class Transaction:
         else:
             self._originals = {at: it for at, it in self._originals.items() if at[0] != place["path"]}
 
-    async def _read(self, kind: str, place: Part) -> Any:
-        """Returns the row at `place` with this transaction's writes applied, or `None` if it is absent.
+    async def _read(self, kind: str, places: list[Part]) -> list[Any]:
+        """Returns the row at each place with this transaction's writes applied, or `None` if it is absent.
 
-        The row's value is tagged JSON, unless it is a counter's.
+        A row's value is tagged JSON, unless it is a counter's.
         """
-        self._check_open()
-        name = dumps([kind, place])
-        if name not in self._rows:
-            body = {"if": self._seen, "read": [{"op": f"{kind} get", **place}]}
-            reply = await read(
-                self._link, Request("POST", "transactions", body=body, accept=("condition-failed",))
-            )
-            if not reply.is_ok:
-                raise self._unmet(reply)
-            row = self._rows[name] = reply.data["read"][0]
-            if row and kind != "long":
-                if not reply.is_tagged and "null" in dumps(row["value"]):
-                    equals = {"op": f"{kind} equals", **place, "value": row["value"]}
-                    self._plain_reads[place["path"], _key_of(place)] = equals
-                row = self._rows[name] = {**row, "value": reply.as_tagged(reply.json["read"][0]["value"])}
-            if row is None:
-                self._seen.append({"op": f"{kind} absent", **place})
-            elif kind == "long":
-                self._seen.append({"op": "long equals", **place, "value": row["value"]})
-            else:
-                self._seen.append({"op": f"{kind} version", **place, "version": row["version"]})
-        row = self._rows[name]
-        for effect in self._effects:
-            has_key = "key" not in effect or dumps(effect["key"]) == dumps(place.get("key"))
-            if effect["path"] != place["path"] or not has_key:
-                continue
-            if effect["op"] == "long add":
-                row = {"value": row["value"] + effect["value"]}
-            else:
-                row = {"value": tag(effect["value"])} if "value" in effect else None
-        return row
+        names = [(kind, place["path"], _key_of(place)) for place in places]
+        async with self._reading:
+            self._check_open()
+            new = {name: place for name, place in zip(names, places, strict=True) if name not in self._rows}
+            if new:
+                reply = await self._fetch([{"op": f"{kind} get", **place} for place in new.values()])
+                for (name, place), row in zip(new.items(), reply.json["read"], strict=True):
+                    self._rows[name] = self._note_read(kind, place, row, reply)
+        return [self._with_writes(self._rows[name], *name[1:]) for name in names]
+
+    async def _fetch(self, reads: list[Part]) -> Reply:
+        """Returns results that belong to the same state as all earlier ones, or raises `Conflict`."""
+        seen_at = self._seen_at
+        if seen_at is not None and len(self._seen) > max(_CHEAP_CHECKS, len(reads)):
+            reply = await read(self._link, Request("POST", "transactions", body={"read": reads}))
+            versions = (untag(row.get("version")) if row else None for row in reply.json["read"])
+            if reply.read_version == seen_at or all(it and it <= seen_at for it in versions):
+                return reply
+        body = {"if": self._seen, "read": reads}
+        request = Request("POST", "transactions", body=body, accept=("condition-failed",))
+        reply = await read(self._link, request)
+        if not reply.is_ok:
+            raise self._unmet(reply)
+        self._seen_at = reply.read_version
+        return reply
+
+    def _note_read(self, kind: str, place: Part, row: Any, reply: Reply) -> Any:
+        """Adds the condition that `row` is unchanged, and returns the row with a tagged value."""
+        if row is None:
+            self._seen.append({"op": f"{kind} absent", **place})
+            return None
+        if kind == "long":
+            number = untag(reply.as_tagged(row["value"]))
+            self._seen.append({"op": "long equals", **place, "value": number})
+            return {"value": number}
+        self._seen.append({"op": f"{kind} version", **place, "version": untag(row["version"])})
+        if not reply.is_tagged and "null" in dumps(row["value"]):
+            equals = {"op": f"{kind} equals", **place, "value": row["value"]}
+            self._plain_reads[place["path"], _key_of(place)] = equals
+        return {"value": reply.as_tagged(row["value"])}
+
+    def _with_writes(self, row: Any, path: str, key: str | None) -> Any:
+        writes = self._writes.get(path, {})
+        effect = writes.get(key) or writes.get(None)
+        if effect is None:
+            return row
+        if effect["op"] == "long add":
+            return {"value": row["value"] + effect["value"]}
+        return {"value": tag(effect["value"])} if "value" in effect else None
 
 
 class Within:

@@ -159,7 +159,7 @@ class ValueWithin(Within, Generic[V]):
         The result reflects this transaction's earlier writes. If a concurrent write changes the value
         afterward, the commit or a later read in the transaction raises `Conflict`.
         """
-        found = await self._transaction._get("value", {"path": self._path}, self._codec)
+        [found] = await self._transaction._get("value", [{"path": self._path}], self._codec)
         return found.value if found else None
 
     def require_absent(self) -> None:
@@ -255,7 +255,7 @@ class NumberWithin(Within):
         The result reflects this transaction's earlier writes. If the counter has a different value by the
         time of the commit or of a later read in the transaction, that call raises `Conflict`.
         """
-        row = await self._transaction._read("long", {"path": self._path})
+        [row] = await self._transaction._read("long", [{"path": self._path}])
         return int(row["value"])
 
     def require_value(self, value: int) -> None:
