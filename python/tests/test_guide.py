@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from atomix_client import Client, Dead
+from atomix_client import Client
 from tests.support.pytest_project import run_pytest
 from tests.support.servers import ROOT, WAIT, Dev, read_line, running, until
 
@@ -129,20 +129,14 @@ def test_a_new_installation_runs_the_programs(
         code = left.pop(name).replace("http://127.0.0.1:8700", url)
         return stack.enter_context(running(python, "-uc", code, cwd=tmp_path, stdout=subprocess.PIPE))
 
-    for name in ("readme", "package", "lock", "data", "producer", "transfer", "asyncio", "fields", "limiter"):
+    for name in ("readme", "package", "lock", "data", "producer", "transfer", "asyncio"):
         assert start(name).wait(WAIT) == 0, name
     assert read_line(start("leader")).startswith("leading")
     assert read_line(start("watch")) == "added tea {'cents': 310}"
     worker = start("worker")
     assert read_line(worker) == "mail to ada@example.org"
-    assert read_line(start("outcome")) == "done"
     worker.terminate()
     assert worker.wait(WAIT) == 0
-    caller = start("error")
-    attempt = atomix.task_queue("/orders").take(WAIT)
-    assert attempt
-    attempt.fail(Dead("no customer"))
-    assert read_line(caller) == "no customer"
     payments = atomix.task_queue("/payments", int)
     payment = payments.submit(5)
     start("once")

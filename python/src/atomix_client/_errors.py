@@ -34,6 +34,11 @@ class Unavailable(NotDone):
     """Raised when no server was able to handle a call before its timeout. Nothing changed.
 
     If every server rejects the client's certificate, a call raises this error without waiting that long.
+    Workers, election candidates and open watches keep trying instead, until you replace its files.
+
+    A proxy's 404 or temporary redirect counts as an outage if the client has reached the cluster before.
+    Otherwise, the URL is probably wrong, and the call raises a plain `NotDone` after 3 seconds. A proxy's
+    401, 403 or permanent redirect raises `NotDone` immediately.
     """
 
     _is_certificate_rejected = False

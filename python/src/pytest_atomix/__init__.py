@@ -11,6 +11,8 @@ different binary, set the `ATOMIX` environment variable to its path.
 
 A test with one of these fixtures fails if it uses a client that read `ATOMIX_URL` before the fixture started,
 because that client would reach a real cluster. Clients that were given an explicit URL aren't restricted.
+Neither are the requests that your modules send while pytest imports them. A fixture of yours that calls
+`Client()` must depend on `atomix_url`.
 
 Pytest loads this plugin automatically wherever `atomix-client` is installed. The plugin doesn't affect
 unrelated tests, and imports the client only when a test asks for one of the fixtures.

@@ -33,6 +33,14 @@ class Client:
 
     You can use the client as a context manager, which calls `close` at the end of the block.
 
+    The client starts with a random URL. It moves on to the next URL, or to another IP address of the same
+    host name, if a request fails or gets no response within 2 seconds. It honors `Retry-After` on status 429,
+    and ignores `HTTP_PROXY`. It reloads the token file and the PEM files when they change, and keeps its
+    locks when you rotate them.
+
+    The servers must run Atomix 0.1.6 or later. A call that needs a newer server, or a feature that an
+    unfinished upgrade keeps disabled, raises `NotDone` with the code `"needs-upgrade"`.
+
     Values are sent as JSON. Methods such as `map` take a `type` that tells the handle how to convert them.
     The type can be a dataclass, a pydantic model, a `TypedDict`, an enum, a built-in type such as
     `list[int]`, or a custom `Codec`. Without a type, reads return what `json.loads` returns, except that
@@ -44,7 +52,7 @@ class Client:
 
     Args:
         urls: The HTTP addresses of the servers or of a load balancer, as a list or a comma-separated string.
-            Defaults to the `ATOMIX_URL` environment variable.
+            Defaults to the `ATOMIX_URL` environment variable. The addresses in `ATOMIX_CLUSTER` don't work.
         token: The access token that identifies this client. Defaults to `ATOMIX_TOKEN`.
         token_file: A file that contains the access token, as an alternative to `token`. The client reloads
             the file when it changes. Defaults to `ATOMIX_TOKEN_FILE`.
@@ -190,6 +198,10 @@ class Client:
         If a concurrent write changes something that the function read, the function is called again with a
         new transaction. It should therefore have no side effects outside the transaction. If the function
         raises an exception, the transaction isn't committed.
+
+        The function sees one consistent state, plus its own writes. Each `get` is a request, so you should
+        read many keys of a map with `MapWithin.get_many`. That matters most for keys that are absent: on a
+        busy cluster, each separate read of an absent key or a counter checks all earlier reads again.
 
         Raises:
             Conflict: The conflicts continued beyond the client's `timeout`.

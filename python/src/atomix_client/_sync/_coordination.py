@@ -243,7 +243,8 @@ class Group(_WithData[V]):
         When the cluster is reachable again, the member rejoins in the background with its latest data.
 
         The member doesn't rejoin after an operator removes it, or after another client joins with the same
-        `id`. The client logs a warning instead, and `RejoiningMembership.left` returns.
+        `id`. The client logs a warning instead, and `RejoiningMembership.left` returns. A member without an
+        `id` does rejoin if its session expires before it learns of its removal, because the two look alike.
 
         Args:
             data: What other clients see as `Member.data`, such as this instance's address.

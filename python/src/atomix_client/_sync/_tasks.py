@@ -242,11 +242,13 @@ class TaskQueue(Handle, Generic[V]):
 
         If the handler returns, the task is completed, and the return value is ignored. If the handler raises
         an exception, the attempt fails, and the queue retries the task if it has attempts left. Raise `Retry`
-        to choose the delay, or `Dead` to fail the task permanently.
+        to choose the delay, or `Dead` to fail the task permanently. If the handler calls `sys.exit`, the
+        attempt fails and the worker stops.
 
         On SIGTERM, the worker stops taking tasks, and this method returns once the running handlers finish.
         If the `grace` period elapses first, the unfinished tasks return to the queue without using up an
-        attempt. (If the queue allows only one attempt, they become dead instead.)
+        attempt. (If the queue allows only one attempt, they become dead instead.) Ctrl-C ends the wait in the
+        same way.
 
         With asyncio, handlers that outlast the grace period are canceled. A synchronous handler can't be
         interrupted, so its task returns to the queue only when the handler finishes or the client closes. A

@@ -183,7 +183,8 @@ class View(Subscription, Mapping[K, V]):
     Use `is_stale` to find out whether the view has lost contact with the cluster.
 
     A view applies all of a transaction's writes together. It can change between two reads, so use `copy` to
-    read several entries from the same moment.
+    read several entries from the same moment. Just after a view opens or reconnects, it can briefly show
+    an entry that was added and removed again while the view was reading the map.
     """
 
     def __init__(self, link: Link, path: str, prefix: str | None, keys: Codec[K], values: Codec[V]) -> None:
