@@ -105,13 +105,16 @@ Example:
 
 Exits with 1 if the key doesn't exist.")]
     Remove(KeyAt),
-    /// Prints each key and its value, separated by a tab
+    /// Prints each key and its value, separated by a tab, in key order
     #[command(after_help = "\
 Examples:
   atomix map list /users --cluster 127.0.0.1:8701
   atomix map list /config --prefix eu/ --cluster 127.0.0.1:8701
 
-With --json, each line is a JSON object with the fields `key` and `value`.")]
+With --json, each line is a JSON object with the fields `key` and `value`.
+
+The command reads and prints one page at a time, so it works for maps of any size. If the map
+changes in the meantime, the output may include only some of the changes.")]
     List {
         #[command(flatten)]
         look: ResourceQuery,

@@ -54,17 +54,15 @@ pub(crate) async fn run(args: Map) -> Result {
             ensure(is_removed, absent(&at.path, &key, other))
         }
         Map::List { look: ResourceQuery { at, json }, prefix } => {
-            let entries = at.find(async |map: AnyMap| match prefix {
-                Some(prefix) => Ok(map.range(Prefix(&prefix)).all().await?),
-                None => Ok(map.entries().await?),
-            });
-            let shown = |(key, value): &(Any, Any)| (shown(key, json), shown(value, json));
-            let mut lines: Vec<_> = entries.await?.iter().map(shown).collect();
-            lines.sort();
-            for (key, value) in &lines {
-                print_pair(key, value, json);
-            }
-            Ok(())
+            at.find(async |map: AnyMap| {
+                let mut entries = prefix.map_or_else(|| map.range(..), |prefix| map.range(Prefix(&prefix)));
+                while let Some(entry) = entries.next().await {
+                    let (key, value) = entry?;
+                    print_pair(&shown(&key, json), &shown(&value, json), json);
+                }
+                Ok(())
+            })
+            .await
         }
         Map::Watch { look, key, current, sync, json_key } => {
             let key = key.map(|key| typed(&key, json_key)).transpose()?;

@@ -62,6 +62,9 @@ async fn sets_and_multimaps() {
         (&["list"], 0, "/online\tset\n/services\tmultimap\n/services/limits\tmap\n"),
         (&["list", "/services"], 0, "/services\tmultimap\n/services/limits\tmap\n"),
         (&["list", "/serv"], 0, ""),
+        (&["map", "put", "/numbers", "10", "1", "--json"], 0, ""),
+        (&["map", "put", "/numbers", "9", "2", "--json"], 0, ""),
+        (&["map", "list", "/numbers"], 0, "9\t2\n10\t1\n"),
     ];
     check(&all, steps).await;
 

@@ -167,9 +167,9 @@ async fn offline(shell: &Shell, arguments: &[&OsStr]) -> Result<()> {
 }
 
 /// Fails if two texts differ, and names the first line that does. The JSON of a line that begins with
-/// [`EXTENSIBLE`] may have gained fields.
+/// [`EXTENSIBLE`] may have gained fields, and the entries of `map list --json` may be in another order.
 fn compare(expected: &str, found: &str) -> Result<()> {
-    let (mut expected, mut found) = (expected.split_inclusive('\n'), found.split_inclusive('\n'));
+    let [mut expected, mut found] = [expected, found].map(|text| with_sorted_maps(text).into_iter());
     for line in 1_usize.. {
         match (expected.next(), found.next()) {
             (None, None) => break,
@@ -180,6 +180,24 @@ fn compare(expected: &str, found: &str) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Splits a transcript into lines, and sorts the entries that each `atomix map list --json` printed.
+///
+/// Releases up to 0.1.6 sorted the entries as text, but the command now prints them in key order so that it
+/// doesn't have to load the whole map. The two orders only differ for keys that aren't strings, and the
+/// scripts list those with `--json`. All other lines keep their order, including those of the oldest
+/// recording, which doesn't show its commands.
+fn with_sorted_maps(transcript: &str) -> Vec<&str> {
+    let mut lines = Vec::from_iter(transcript.split_inclusive('\n'));
+    for command_and_entries in lines.chunk_by_mut(|_, line| line.starts_with(r#"{"key":"#)) {
+        if let [command, entries @ ..] = command_and_entries
+            && command.starts_with("$ atomix map list ")
+        {
+            entries.sort_unstable();
+        }
+    }
+    lines
 }
 
 fn is_extended(expected: &str, found: &str) -> bool {
@@ -211,6 +229,20 @@ mod tests {
         for (found, line) in [("a\nc\n", "line 2"), ("a\n", "line 2"), ("a\nb\nc\n", "line 3")] {
             assert!(compare("a\nb\n", found).unwrap_err().to_string().starts_with(line), "{found:?}");
         }
+    }
+
+    #[test]
+    fn only_the_entries_of_one_map_may_change_their_order() {
+        let [map, other] = ["$ atomix map list /m --json\n", "$ atomix multimap list /m --json\n"];
+        let [nine, ten] = ["{\"key\":9,\"value\":1}\n", "{\"key\":10,\"value\":1}\n"];
+        let is_same =
+            |expected: &[&str], found: &[&str]| compare(&expected.concat(), &found.concat()).is_ok();
+        assert!(is_same(&[map, ten, nine], &[map, nine, ten]));
+        assert!(!is_same(&[map, ten, nine], &[map, nine, nine]));
+        assert!(!is_same(&[map, ten, map, nine], &[map, nine, map, ten]));
+        assert!(!is_same(&[map, ten, "a\n", "b\n"], &[map, ten, "b\n", "a\n"]));
+        assert!(!is_same(&[other, ten, nine], &[other, nine, ten]));
+        assert!(!is_same(&[ten, nine], &[nine, ten]));
     }
 
     #[test]
