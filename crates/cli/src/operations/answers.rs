@@ -2,10 +2,13 @@
 //! an operator can do about a server that doesn't respond.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use atomix::Member;
 use atomix::admin::members_at;
+use atomix::doctor::Outlook;
+use atomix::{Member, Status, StatusLink, Transport};
 use futures_util::future::join_all;
+use tokio::time::timeout;
 
 use crate::exit::Exit;
 use crate::operations::status::{Answer, answered};
@@ -64,26 +67,48 @@ fn newest_members(answers: &[Answer]) -> &[Member] {
     answered(answers).max_by_key(|status| status.configuration_index).map_or(&[], |status| &status.members)
 }
 
+/// Asks the leader for each member's zone and next planned change if the cluster uses automatic roles. Returns
+/// an empty list otherwise, or if this client doesn't have the `manage` permission.
+pub(crate) async fn outlooks(
+    transport: &dyn Transport,
+    leader: Option<&Status>,
+    within: Duration,
+) -> Vec<Outlook> {
+    let ask = async {
+        let mut link = StatusLink::open(transport, &leader?.client_address).await.ok()?;
+        // Check for automatic roles first. Servers log every denial, so avoid a privileged request that
+        // couldn't return anything useful.
+        let counters = link.counters().await.ok()?;
+        counters.iter().find(|(name, value)| name == "automatic_roles" && *value > 0)?;
+        Some(link.setup().await.ok()??.outlooks)
+    };
+    timeout(within, ask).await.ok().flatten().unwrap_or_default()
+}
+
 /// Returns advice for an address that didn't respond, or `None` if the server returned a status or rejected
 /// this client.
-pub(crate) fn remedy(answer: &Answer, answers: &[Answer]) -> Option<String> {
+pub(crate) fn remedy(answer: &Answer, answers: &[Answer], outlooks: &[Outlook]) -> Option<String> {
     answer.status.as_ref().err().filter(|failure| failure.exit != Exit::Refused)?;
     let members = newest_members(answers);
     let is_there = |member: &&Member| member.client_address.as_str() == answer.address;
     let is_led = answered(answers).any(|status| status.leader.is_some());
     Some(match members.iter().find(is_there).map(|member| member.id) {
-        Some(id) if is_led => {
-            let automatic = "with automatic roles, the leader usually does that for you";
-            format!(
-                "{CHECK}; if server {id} is permanently gone, run `atomix member remove {id}` \
-                 ({automatic})"
-            )
-        }
+        Some(id) if is_led => match outlooks.iter().find(|it| it.server == id && it.is_managed) {
+            Some(Outlook { next, .. }) if next.is_empty() => format!(
+                "{CHECK}; if server {id} is permanently gone, start a new server with the same settings and \
+                 an empty data directory, and the leader replaces it automatically"
+            ),
+            Some(Outlook { next, .. }) => {
+                format!("{CHECK}; you don't need to remove server {id}, which {next}")
+            }
+            None => format!("{CHECK}; if server {id} is permanently gone, run `atomix member remove {id}`"),
+        },
         Some(id) => format!(
             "{CHECK}; the cluster has no leader, and server {id} can't be removed until a majority of \
              the voters elects a leader"
         ),
-        None if members.is_empty() => CHECK.into(),
+        // A cluster that is still forming, or was just restored, may be waiting for this address.
+        None if members.is_empty() || (members.len() == 1 && !is_led) => CHECK.into(),
         None => format!(
             "{CHECK}; this address doesn't belong to any member, so correct it or remove it from \
              --cluster"
@@ -93,7 +118,7 @@ pub(crate) fn remedy(answer: &Answer, answers: &[Answer]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use atomix::{Incarnation, MemberKind, ServerId, Status};
+    use atomix::{Incarnation, MemberKind, ServerId};
 
     use super::*;
     use crate::exit::failure;
@@ -149,7 +174,8 @@ mod tests {
     #[test]
     fn only_a_member_of_a_led_cluster_can_be_removed() {
         let mut answers = [reached("127.0.0.1:1", 1), silent("127.0.0.1:2"), silent("127.0.0.1:3")];
-        let said = |answers: &[Answer], place: usize| remedy(&answers[place], answers).unwrap_or_default();
+        let said =
+            |answers: &[Answer], place: usize| remedy(&answers[place], answers, &[]).unwrap_or_default();
         assert_eq!(said(&answers, 0), "");
         assert!(
             said(&answers, 1).contains("start the server") && said(&answers, 1).contains("member remove 2")
@@ -157,5 +183,23 @@ mod tests {
         assert!(said(&answers, 2).contains("--cluster"));
         answers[0].status.as_mut().unwrap().leader = None;
         assert!(!said(&answers, 1).contains("member remove"));
+        assert!(said(&answers, 2).contains("--cluster"));
+        // A restored server is the only member until the others have joined.
+        answers[0].status.as_mut().unwrap().members.truncate(1);
+        assert_eq!(said(&answers, 2), CHECK);
+    }
+
+    #[test]
+    fn only_a_member_with_a_fixed_role_has_to_be_removed() {
+        let answers = [reached("127.0.0.1:1", 1), silent("127.0.0.1:2")];
+        for (is_managed, next, expected) in [
+            (true, "", "the leader replaces it automatically"),
+            (true, "is removed in 16s", "you don't need to remove server 2, which is removed in 16s"),
+            (false, "", "run `atomix member remove 2`"),
+        ] {
+            let outlook = Outlook { server: ServerId(2), zone: String::new(), is_managed, next: next.into() };
+            let said = remedy(&answers[1], &answers, &[outlook]).unwrap();
+            assert!(said.ends_with(expected) && said.contains("member remove") != is_managed, "{said}");
+        }
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix::admin::reported_cluster_name;
+use atomix::doctor::Outlook;
 use atomix::inspect::REACH_UNKNOWN;
 use atomix::{
     Counters, DifferentClusters, Error, Index, Member, MemberKind, Status, Transport, cluster_counters_over,
@@ -17,7 +18,7 @@ use tokio::task::JoinSet;
 
 use crate::args::ClusterQuery;
 use crate::exit::{Exit, Result, bail, denial, failure, print_report};
-use crate::operations::answers::{CHECK, Server, deduplicate, remedy};
+use crate::operations::answers::{CHECK, Server, deduplicate, outlooks, remedy};
 use crate::output::table::{Table, or_dash};
 use crate::output::text::message;
 
@@ -55,14 +56,18 @@ pub(crate) async fn run(ClusterQuery { cluster, json }: &ClusterQuery) -> Result
             counters.insert(address.as_str(), named);
         }
     }
-    let mut text = as_text(&answers, name.as_deref(), &counters);
+    // The leader's plans only matter for the advice about servers that didn't respond.
+    let is_any_silent = answers.iter().any(|answer| answer.status.is_err());
+    let leader = answered(&answers).filter(|status| status.role == "leader").max_by_key(|status| status.term);
+    let outlooks = outlooks(&*transport, leader.filter(|_| is_any_silent), cluster.timeout).await;
+    let mut text = as_text(&answers, name.as_deref(), &counters, &outlooks);
     if let Some(notice) = &notice {
         text = format!("{notice}\n\n{text}");
     }
     let mut servers: Vec<Value> = answers.iter().map(as_json).collect();
     for (Server { answer, others }, server) in merged.iter().zip(&mut servers) {
         server["other_addresses"] = others.iter().map(|other| &*other.address).collect();
-        if let Some(remedy) = remedy(answer, &answers) {
+        if let Some(remedy) = remedy(answer, &answers, &outlooks) {
             server["remedy"] = json!(remedy);
         }
         for other in others.iter().filter(|_| answer.status.is_ok()) {
@@ -254,7 +259,12 @@ fn counters_as_json(counters: &Counters) -> Value {
     value
 }
 
-fn as_text(answers: &[Answer], name: Option<&str>, named: &BTreeMap<&str, Vec<(String, u64)>>) -> String {
+fn as_text(
+    answers: &[Answer],
+    name: Option<&str>,
+    named: &BTreeMap<&str, Vec<(String, u64)>>,
+    outlooks: &[Outlook],
+) -> String {
     let mut servers = Table::new([
         "server", "address", "role", "vote", "leader", "term", "last", "durable", "commit", "applied",
         "snapshot", "sessions", "version",
@@ -269,7 +279,8 @@ fn as_text(answers: &[Answer], name: Option<&str>, named: &BTreeMap<&str, Vec<(S
             Err(error) => {
                 let role = if error.exit == Exit::Refused { "denied" } else { "unreachable" };
                 servers.row(["-", address, role]);
-                let remedy = remedy(answer, answers).map(|remedy| format!("; {remedy}")).unwrap_or_default();
+                let remedy =
+                    remedy(answer, answers, outlooks).map(|remedy| format!("; {remedy}")).unwrap_or_default();
                 notes += &format!("{}\n", message(format_args!("{address}: {error}{remedy}")));
                 continue;
             }
@@ -350,7 +361,7 @@ mod tests {
     use super::*;
 
     fn as_text(answers: &[Answer]) -> String {
-        super::as_text(answers, None, &BTreeMap::new())
+        super::as_text(answers, None, &BTreeMap::new(), &[])
     }
 
     #[test]
@@ -358,7 +369,7 @@ mod tests {
         for (counters, version) in
             [(vec![("version_number".into(), 1_002_003)], " 1.2.3\n"), (vec![], " -\n")]
         {
-            let text = super::as_text(&answers(), None, &[("127.0.0.1:1", counters)].into());
+            let text = super::as_text(&answers(), None, &[("127.0.0.1:1", counters)].into(), &[]);
             assert!(text.contains(version), "{text}");
         }
     }

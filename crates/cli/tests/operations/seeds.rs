@@ -53,6 +53,8 @@ async fn the_list_and_the_doctor_show_zones_and_the_next_change() {
     assert!(out.contains("east  becomes a standby in") && !out.contains("member remove"), "{out}");
     let json = run(&["member", "list", "--json", "--cluster", &cluster]).await.out;
     assert!(json.contains(r#""zone": "east""#) && json.contains(r#""next": "becomes a voter in"#), "{json}");
+    let status = run(&["status", "--cluster", &cluster]).await.out;
+    assert!(status.contains("which becomes a standby in") && !status.contains("member remove"), "{status}");
     let doctor = run(&["doctor", "--cluster", &cluster]).await.out;
     assert!(doctor.contains("becomes a voter in"), "{doctor}");
 }

@@ -20,9 +20,9 @@ fn behind(view: &View, member: &Member, status: &Status) -> Option<u64> {
 }
 
 /// Returns advice for a member that didn't respond at any address.
-fn remedy_for(view: &View, member: &Member) -> Option<String> {
+fn remedy_for(view: &View, member: &Member, outlooks: &[Outlook]) -> Option<String> {
     let answer = view.answers.iter().find(|answer| answer.address == member.client_address.as_str())?;
-    remedy(answer, &view.answers).filter(|_| view.of_member(member).is_none())
+    remedy(answer, &view.answers, outlooks).filter(|_| view.of_member(member).is_none())
 }
 
 fn outlook_of<'a>(member: &Member, outlooks: &'a [Outlook]) -> Option<&'a Outlook> {
@@ -88,8 +88,7 @@ pub(super) fn as_text(view: &View, outlooks: &[Outlook]) -> String {
             row.extend([or_dash(unless_empty(zone)), or_dash(unless_empty(next).or(fixed))]);
         }
         if !note.is_empty() {
-            // Omit the advice if the leader already plans to change this member's role automatically.
-            let remedy = remedy_for(view, member).filter(|_| outlook.is_none_or(|it| it.next.is_empty()));
+            let remedy = remedy_for(view, member, outlooks);
             let remedy = remedy.map(|remedy| format!("; {remedy}")).unwrap_or_default();
             notes.push_str(&format!("server {}: {}{remedy}\n", member.id, message(note)));
         }

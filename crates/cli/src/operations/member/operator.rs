@@ -11,7 +11,7 @@ use atomix::admin::{
 };
 use atomix::doctor::Outlook;
 use atomix::{
-    ClusterId, Error, Index, ServerId, Status, StatusLink, Term, Transport, cluster_counters_over,
+    ClusterId, Error, Index, ServerId, Status, Term, Transport, cluster_counters_over,
     newcomer_status_through,
 };
 use tokio::time::{Instant, sleep, timeout};
@@ -20,7 +20,7 @@ use super::naming::id_of;
 use super::view::View;
 use crate::args::Cluster;
 use crate::exit::{Exit, Failure, Result, bail, denial, failure};
-use crate::operations::status;
+use crate::operations::{answers, status};
 
 /// How long to wait before retrying a request.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -137,18 +137,9 @@ impl Operator {
         Ok(())
     }
 
-    /// Returns each member's zone and next planned change if the cluster uses automatic roles. Returns an
-    /// empty list otherwise, or if this client doesn't have the `manage` permission.
+    /// Returns each member's zone and next planned change if the cluster uses automatic roles.
     pub(super) async fn outlooks(&self, view: &View) -> Vec<Outlook> {
-        let ask = async {
-            let mut link = StatusLink::open(&*self.with_relays, &view.leader()?.client_address).await.ok()?;
-            // Check for automatic roles first. Servers log every denial, so avoid a privileged request that
-            // couldn't return anything useful.
-            let counters = link.counters().await.ok()?;
-            counters.iter().find(|(name, value)| name == "automatic_roles" && *value > 0)?;
-            Some(link.setup().await.ok()??.outlooks)
-        };
-        timeout(STATUS_TIMEOUT, ask).await.ok().flatten().unwrap_or_default()
+        answers::outlooks(&*self.with_relays, view.leader(), STATUS_TIMEOUT).await
     }
 
     /// Returns whether there is time for another attempt.
