@@ -1,6 +1,9 @@
 //! `cargo xtask manual`: runs the commands in the README and the manual exactly as written, and checks their
 //! links. It also checks that `docs/SUMMARY.md` lists every page.
 //!
+//! The task also runs the pages in `tests/procedures`. They aren't part of the book, and rehearse procedures
+//! that the manual only describes.
+//!
 //! All `sh` blocks on a page form one script. The script runs in an empty directory with `atomix` on the
 //! `PATH`, and must stop every process that it starts. Rust blocks run as doc tests, so this task only checks
 //! that some crate includes their page.
@@ -40,7 +43,16 @@ use script::Script;
 use shell::{Network, Shell};
 
 /// Files and folders with pages.
-const PAGES: [&str; 4] = ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "docs"];
+const PAGES: [&str; 8] = [
+    "README.md",
+    "CONTRIBUTING.md",
+    "CHANGELOG.md",
+    "docs",
+    "crates/raft/tests/known_bugs/README.md",
+    "crates/raft/tests/paper/README.md",
+    "tests/procedures",
+    "tests/programs/tests/contract/README.md",
+];
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {

@@ -20,7 +20,7 @@ mod tests {
     #[test]
     fn each_page_of_the_book_must_be_listed() {
         let check = |path| check("- [HTTP](guide/http.md)\n", &Page::parse(path, "").expect("a page"));
-        for path in ["docs/guide/http.md", "CHANGELOG.md", PATH] {
+        for path in ["docs/guide/http.md", "CHANGELOG.md", "tests/procedures/restore.md", PATH] {
             assert_eq!(check(path), None);
         }
         assert!(check("docs/http.md").is_some_and(|problem| problem.starts_with("docs/http.md: the book")));
