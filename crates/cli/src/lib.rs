@@ -33,6 +33,8 @@ mod legacy;
 mod manuals;
 mod operations;
 mod output;
+#[cfg(test)]
+mod reference;
 mod resources;
 mod run;
 mod server;

@@ -51,7 +51,10 @@ pub(crate) fn refresh() {
 
 /// The caller must hold the lock on `counts`, so that older counts can't overwrite newer ones.
 fn publish(counts: &[u32; 3]) {
-    metrics::describe_gauge!(SESSIONS, "The number of this process's clients in each state.");
+    metrics::describe_gauge!(
+        SESSIONS,
+        "The number of this process's clients whose `state` is `connected`, `suspended` or `recovering`."
+    );
     for (state, count) in STATES.into_iter().zip(counts) {
         metrics::gauge!(SESSIONS, "state" => state).set(*count);
     }

@@ -35,7 +35,11 @@ const GAUGES: [(&str, &str, Reading); 4] = [
 /// The counters, in the order of [`QueueGauges::counts`].
 const COUNTERS: [(&str, &str); 3] = [
     ("atomix_queue_completed_tasks_total", "Tasks that workers completed."),
-    ("atomix_queue_failed_attempts_total", "Attempts that failed, timed out or ended in a crash."),
+    (
+        "atomix_queue_failed_attempts_total",
+        "Attempts that failed, timed out or ended in a crash. Runs that don't use up an attempt aren't \
+         counted.",
+    ),
     ("atomix_queue_dead_lettered_tasks_total", "Tasks that became dead."),
 ];
 

@@ -154,7 +154,7 @@ impl FailureLog {
     /// Registers the counter for every cause at zero, so that monitoring sees the first failure as an
     /// increase.
     pub(crate) fn register() {
-        metrics::describe_counter!(FAILURES, "Number of failed TLS handshakes, by cause.");
+        metrics::describe_counter!(FAILURES, "Failed TLS handshakes. The `cause` label says why.");
         for cause in Cause::ALL {
             metrics::counter!(FAILURES, "cause" => cause.label).increment(0);
         }

@@ -117,7 +117,8 @@ impl fmt::Display for Severity {
 pub enum Subject {
     /// The cluster has no leader.
     NoLeader,
-    /// The cluster can tolerate fewer failures than a cluster of its size should.
+    /// The cluster can tolerate fewer failures than it should, because a voter is missing or isn't ready,
+    /// there are only two voters, or one zone has too many of them.
     Tolerance,
     /// A server isn't responding.
     Unreachable,
@@ -125,26 +126,26 @@ pub enum Subject {
     Lag,
     /// A server reports a notice that no other category covers, or a listed server isn't a cluster member.
     Notice,
-    /// A disk is slow or hung.
+    /// A disk is hung, or its typical sync takes 100 ms or more.
     SlowDisk,
-    /// A disk is full or almost full.
+    /// A disk is full, or its usable space is less than both 2 GiB and a tenth of the volume.
     FillingDisk,
     /// A disk failed, or data on it was corrupted or lost.
     #[doc(alias = "CorruptDisk")]
     DamagedDisk,
-    /// The cluster is holding elections frequently.
+    /// A server saw at least four elections in the last ten minutes, not counting planned transfers.
     Elections,
     /// The servers run different versions or different programs.
     MixedVersions,
-    /// The servers have different settings.
+    /// A setting that should be the same on every server differs, such as a timeout, quota or limit.
     MixedSettings,
     /// A certificate in a server's certificate chain is about to expire, or a server can't use its changed
     /// certificate files.
     Certificate,
-    /// The state is close to or over a quota, or a server's memory limit is too low for the quota or the
+    /// The state has reached 80% of a quota, or a server's memory limit is too low for the quota or the
     /// state.
     Quota,
-    /// A resource has stopped.
+    /// A resource has stopped, and rejects every request.
     StoppedResource,
     /// A task queue contains dead tasks.
     DeadTasks,
@@ -152,24 +153,27 @@ pub enum Subject {
     LargeResource,
     /// A client is sending many requests, or is hitting one of its limits.
     BusyClient,
-    /// A client has been waiting for a long time, for example for a lock.
+    /// A client has been waiting for a long time, for example for a lock, or a task has been waiting for a
+    /// worker that can run it.
     LongWait,
-    /// Part of the examination couldn't be completed.
+    /// The doctor skipped some checks, because it lacks a permission, an upgrade isn't finished, or a
+    /// response didn't arrive in time.
     NotExamined,
-    /// An upgrade hasn't finished because of an upgrade hold.
+    /// An upgrade hold is in place. This becomes a warning after a week.
     HeldUpgrade,
-    /// A member's copy of a resource has diverged from the other copies, or did so recently.
+    /// A member's copy of a resource differs from the other copies, or did so within the last day.
     DifferingCopy,
-    /// A resource's command, query or timer took one second or longer to run.
+    /// Within the last hour, a resource's command, query or timer ran for a second or more.
     SlowCall,
-    /// A resource's code is hung.
+    /// A resource's code has exceeded the resource timeout, and still hasn't returned.
     HungResource,
     /// The leader is about to change a member's role.
     NextChange,
     /// A worker or shard member keeps failing while others succeed, or a shard failed on two different
     /// members.
     SickInstance,
-    /// The latest backup is older than the doctor's threshold.
+    /// The latest backup is older than the doctor's threshold. A cluster that has never been backed up
+    /// doesn't get this finding.
     OldBackup,
     /// Some shards remain without a working owner.
     IdleShards,

@@ -13,8 +13,6 @@ mod log;
 mod member;
 mod output;
 mod rate_limiter;
-#[cfg(test)]
-mod reference;
 mod revocation;
 mod serve;
 mod session;

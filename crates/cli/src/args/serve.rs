@@ -83,6 +83,8 @@ Columns:
            or `default`.
   value    The value that the server would use, or `-` if the setting isn't set.
 
+With --json, the output is an object whose `settings` list has these three fields for each setting.
+
 If a setting is invalid, the command says where it was set and how to fix it, and exits with 2.")]
     Check {
         /// Settings file to check, as an alternative to --config

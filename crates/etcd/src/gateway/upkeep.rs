@@ -81,7 +81,10 @@ pub(super) fn start(
     gauges: Gauges,
     server: OwnServer,
 ) -> JoinSet<()> {
-    describe_counter!(ERRORS, "Requests from etcd clients that were rejected or failed.");
+    describe_counter!(
+        ERRORS,
+        "Requests from etcd clients that were rejected or failed. The `code` label is the gRPC status code."
+    );
     describe_counter!(
         STALLED,
         "Large responses that were dropped because the client didn't read them in time."

@@ -38,7 +38,7 @@ pub(super) async fn follow(https: Https, listener: String, mut reporters: watch:
         let Ok(Some(HttpsFiles { expires_at, is_rejected })) = checked else { return };
         let expiry = expires_at.map(|end| end.duration_since(UNIX_EPOCH).unwrap_or_default());
         if let Some(expiry) = expiry {
-            describe_gauge!(EXPIRY, "Expiration time of the separate HTTPS certificate, in Unix seconds.");
+            describe_gauge!(EXPIRY, "Expiration time of --http-cert or --etcd-cert, in Unix seconds.");
             gauge!(EXPIRY, "listener" => listener.clone()).set(expiry);
         }
         describe_gauge!(REJECTED, "1 if the listener can't use its changed certificate files.");

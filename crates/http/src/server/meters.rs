@@ -45,15 +45,20 @@ pub(super) struct Meters {
 
 impl Meters {
     pub(super) fn new(name: &str) -> Self {
-        metrics::describe_counter!(REQUESTS, "HTTP requests that received a response.");
+        metrics::describe_counter!(
+            REQUESTS,
+            "HTTP requests that received a response. The `status` label is its class, such as `5xx`."
+        );
         metrics::describe_histogram!(
             DURATION,
-            "Time from receiving a request's headers to sending the response's headers, in seconds."
+            "Time from receiving a request's headers to sending the response's headers, in seconds. It \
+             includes waiting for locks and tasks."
         );
         metrics::describe_gauge!(CONNECTIONS, "Open HTTP connections.");
         metrics::describe_counter!(
             REFUSALS,
-            "HTTP requests and connections that were rejected or closed because of a limit."
+            "HTTP requests and connections that were rejected or closed because of the limit that the \
+             `limit` label names."
         );
         let name = || name.to_owned();
         Meters {

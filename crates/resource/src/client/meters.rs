@@ -45,8 +45,19 @@ fn describe() {
     static DESCRIBED: Once = Once::new();
     DESCRIBED.call_once(|| {
         metrics::describe_gauge!("atomix_client_calls_in_flight", "Calls that are waiting for a result.");
-        metrics::describe_histogram!(CALL_SECONDS, Unit::Seconds, "The duration of calls to the cluster.");
-        metrics::describe_counter!(GRANTS_LOST, "Locks, permits, leaderships and tasks that were lost.");
+        metrics::describe_histogram!(
+            CALL_SECONDS,
+            Unit::Seconds,
+            "The duration of calls, not counting the wait for a lock or task. The `kind` label is the \
+             resource type or `transaction`. The `outcome` label is `done` (even if the resource rejected \
+             the call), `not_done`, `unknown`, or `canceled` if the caller stopped waiting."
+        );
+        metrics::describe_counter!(
+            GRANTS_LOST,
+            "Locks, permits, leaderships and tasks that were lost. The `reason` label is `revoked` (by an \
+             operator), `withdrawn` (by the resource), `session_ended`, or `lapsed` if the cluster didn't \
+             confirm the session in time."
+        );
     });
 }
 

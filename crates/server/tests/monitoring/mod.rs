@@ -96,7 +96,9 @@ async fn the_documents_name_the_metrics_of_a_running_server() {
     // The tests of the command line check the metrics of HTTP, and `example-traces` checks those of clients.
     let rows = manual.lines().filter(|line| {
         let name = line.strip_prefix("| `atomix_");
-        name.is_some_and(|name| !["http_", "client_", "worker_"].iter().any(|other| name.starts_with(other)))
+        name.is_some_and(|name| {
+            !["http_", "etcd_", "client_", "worker_"].iter().any(|other| name.starts_with(other))
+        })
     });
     let listed: BTreeSet<_> = rows.filter_map(|row| metrics_in(row).next()).collect();
     let differing: Vec<_> = listed.symmetric_difference(&registered).copied().collect();
@@ -134,11 +136,8 @@ async fn the_documents_name_the_metrics_of_a_running_server() {
     for file in ["deploy/grafana.json", "deploy/alerts.yml"] {
         let text = document(file).replace("_seconds_bucket", "_seconds");
         assert!(metrics_in(&text).count() > 5, "{file} uses metrics");
-        let of_etcd = document("etcd.md");
         for name in metrics_in(&text) {
-            let is_of_etcd = name.starts_with("atomix_etcd_") && of_etcd.contains(name);
-            let is_of_http = name.starts_with("atomix_http_") && manual.contains(&format!("| `{name}` |"));
-            assert!(listed.contains(name) || is_of_etcd || is_of_http, "{file} uses {name}");
+            assert!(manual.contains(&format!("| `{name}` |")), "{file} uses {name}");
         }
     }
 }

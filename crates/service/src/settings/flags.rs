@@ -15,7 +15,7 @@ use super::values::{
 const KINDS: [MemberKind; 3] = [MemberKind::Voter, MemberKind::Learner, MemberKind::Reserve];
 
 /// All server settings. Each flag also has a key in the configuration file, an environment variable, and a
-/// row in `docs/operations/configuration.md`.
+/// row in `docs/reference/settings.md`.
 #[derive(Clone, Debug, Args)]
 #[command(args = Limit::ALL.iter().map(limit_flag))]
 #[group(skip)]
@@ -143,8 +143,8 @@ pub struct Flags {
     /// these names or IP addresses to its certificate, even without --http
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     pub http_host: Vec<String>,
-    /// Log level (error, warn, info, debug or trace), or a list of filters such as info,atomix_server=debug
-    /// [default: info]
+    /// Log level (error, warn, info, debug or trace), or a list of filters such as info,atomix_server=debug.
+    /// Crates that the list doesn't cover log only warnings and errors [default: info]
     #[arg(long, value_name = "FILTER")]
     pub log: Option<String>,
     /// Log format: text, or json for one JSON object per line [default: text]

@@ -41,7 +41,8 @@ impl Setting {
         self.0.get_long().unwrap_or_default()
     }
 
-    pub(super) fn unit(self) -> &'static str {
+    /// Returns the placeholder for the setting's value, such as `DURATION`.
+    pub fn unit(self) -> &'static str {
         self.0.get_value_names().and_then(<[_]>::first).map_or("", |unit| unit.as_str())
     }
 

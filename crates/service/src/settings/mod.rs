@@ -5,8 +5,6 @@ pub mod data_dir;
 mod file;
 pub(crate) mod flags;
 pub(crate) mod layers;
-#[cfg(test)]
-mod page;
 pub(crate) mod security;
 pub mod sources;
 pub mod values;
@@ -23,7 +21,7 @@ use crate::ServiceError;
 /// The validated settings of an embedded server.
 ///
 /// The settings have the same names and meanings as those of `atomix serve`, and are listed in
-/// `docs/operations/configuration.md`. You can validate them ahead of time with `atomix config check`. At a
+/// `docs/reference/settings.md`. You can validate them ahead of time with `atomix config check`. At a
 /// minimum, a server needs `listen`, `data-dir` and `seeds`, and on a network address also `tls-ca-key`.
 ///
 /// Some settings only apply to the `atomix` command:

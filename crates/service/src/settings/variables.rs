@@ -192,6 +192,17 @@ fn is_set_by_kubernetes(name: &str, value: &str) -> bool {
 mod tests {
     use super::*;
 
+    /// A setting's environment variable must not clash with those that Kubernetes sets for each service,
+    /// those that clients read, or those that `atomix` passes to the commands that it runs.
+    #[test]
+    fn no_variable_has_another_meaning() {
+        for name in Setting::all().map(Setting::name) {
+            let taken = ["port", "service", "cluster", "token", "path", "epoch", "task", "id"];
+            let is_checked = ["token-file", "expect-cluster", "cluster-name"].contains(&name);
+            assert!(is_checked || !name.split('-').any(|word| taken.contains(&word)), "{name}");
+        }
+    }
+
     fn said(reader: Reader, assignment: &str) -> String {
         let (name, value) = assignment.split_once('=').unwrap_or((assignment, "secret"));
         let said = warning(reader, name, value, &|name| name == "TLS_CA").unwrap_or_default();

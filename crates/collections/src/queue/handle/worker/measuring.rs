@@ -99,8 +99,17 @@ fn path_label(session: &dyn Session, path: &str) -> Option<Label> {
         return None;
     }
     DESCRIBED.call_once(|| {
-        metrics::describe_histogram!(ATTEMPT_SECONDS, Unit::Seconds, "How long attempts at tasks ran.");
-        metrics::describe_histogram!(WAIT_SECONDS, Unit::Seconds, "How long due tasks waited for a worker.");
+        metrics::describe_histogram!(
+            ATTEMPT_SECONDS,
+            Unit::Seconds,
+            "How long attempts at tasks ran. The `result` label is `done`, `failed`, `postponed`, \
+             `unreadable`, `lost` (for example, at the time limit) or `canceled` (given back)."
+        );
+        metrics::describe_histogram!(
+            WAIT_SECONDS,
+            Unit::Seconds,
+            "How long due tasks waited for a worker, not counting delays and backoffs."
+        );
     });
     Some(PATHS.lock().unwrap_or_else(PoisonError::into_inner).label(path))
 }
