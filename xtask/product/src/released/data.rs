@@ -167,7 +167,7 @@ async fn offline(shell: &Shell, arguments: &[&OsStr]) -> Result<()> {
 }
 
 /// Fails if two texts differ, and names the first line that does. The JSON of a line that begins with
-/// [`EXTENSIBLE`] may have gained fields, and the entries of `map list --json` may be in another order.
+/// [`EXTENSIBLE`] may have gained fields, and the entries of `map list` may be in another order.
 fn compare(expected: &str, found: &str) -> Result<()> {
     let [mut expected, mut found] = [expected, found].map(|text| with_sorted_maps(text).into_iter());
     for line in 1_usize.. {
@@ -182,20 +182,23 @@ fn compare(expected: &str, found: &str) -> Result<()> {
     Ok(())
 }
 
-/// Splits a transcript into lines, and sorts the entries that each `atomix map list --json` printed.
+/// Splits a transcript into lines, and sorts the entries that each `atomix map list` printed.
 ///
 /// Releases up to 0.1.6 sorted the entries as text, but the command now prints them in key order so that it
-/// doesn't have to load the whole map. The two orders only differ for keys that aren't strings, and the
-/// scripts list those with `--json`. All other lines keep their order, including those of the oldest
-/// recording, which doesn't show its commands.
+/// doesn't have to load the whole map. The two orders differ for keys that aren't strings, and for the maps
+/// of 0.1.0, which put shorter keys first. All other lines keep their order.
 fn with_sorted_maps(transcript: &str) -> Vec<&str> {
+    let is_entry = |line: &str| line.starts_with(r#"{"key":"#) || line.contains('\t');
+    // The oldest recording doesn't show its commands, but it contains only maps.
+    let has_only_maps = !transcript.contains("$ atomix ");
+    let mut is_in_map = has_only_maps;
     let mut lines = Vec::from_iter(transcript.split_inclusive('\n'));
-    for command_and_entries in lines.chunk_by_mut(|_, line| line.starts_with(r#"{"key":"#)) {
-        if let [command, entries @ ..] = command_and_entries
-            && command.starts_with("$ atomix map list ")
-        {
-            entries.sort_unstable();
+    // Each chunk is either a run of entries or one other line.
+    for chunk in lines.chunk_by_mut(|line, next| is_entry(line) && is_entry(next)) {
+        if is_in_map {
+            chunk.sort_unstable();
         }
+        is_in_map = has_only_maps || chunk[0].starts_with("$ atomix map list ");
     }
     lines
 }
@@ -242,7 +245,8 @@ mod tests {
         assert!(!is_same(&[map, ten, map, nine], &[map, nine, map, ten]));
         assert!(!is_same(&[map, ten, "a\n", "b\n"], &[map, ten, "b\n", "a\n"]));
         assert!(!is_same(&[other, ten, nine], &[other, nine, ten]));
-        assert!(!is_same(&[ten, nine], &[nine, ten]));
+        assert!(is_same(&["10\ta\n", "9\tb\n", "==\n"], &["9\tb\n", "10\ta\n", "==\n"]));
+        assert!(!is_same(&["10\ta\n", "==\n", "9\tb\n"], &["9\tb\n", "==\n", "10\ta\n"]));
     }
 
     #[test]
