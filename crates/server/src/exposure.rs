@@ -43,9 +43,9 @@ impl ConfiguredBy {
             format!("{problem}. To keep this cluster running as it is, {insecure}. {switching}")
         } else {
             format!(
-                "{problem}. To secure a new cluster, run `atomix cert init NAME --dir ca` once, copy that \
-                 directory to every server, {secure}. To run without TLS, or to join a cluster that does, \
-                 {insecure}. {switching}"
+                "{problem}. To secure a new cluster, run `atomix cert init NAME --dir ca` once, copy \
+                 ca/ca.pem and ca/ca.key to every server, {secure}. To run without TLS, or to join a cluster \
+                 that does, {insecure}. {switching}"
             )
         }
     }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use atomix_transport::TransportError;
 use parking_lot::Mutex;
 use rustls::{CertificateError, OtherError};
-use tracing::warn;
+use tracing::{debug, warn};
 
 use crate::certificate::date;
 
@@ -164,6 +164,10 @@ impl FailureLog {
         let cause = failure.cause.label;
         let now = Instant::now();
         metrics::counter!(FAILURES, "cause" => cause).increment(1);
+        // A client that exits abandons the handshakes of its spare connections, which is normal.
+        if failure.cause == Cause::CLOSED && !failure.reported {
+            return debug!(remote, cause, "{failure}");
+        }
         let mut causes = self.0.lock();
         let (next, suppressed) = causes.entry(cause).or_insert((now, 0));
         if now < *next {

@@ -16,7 +16,7 @@ Example for the first of three servers (the others differ only in --listen and -
 A server needs --listen, --data-dir and --seeds.
 
 To listen on an address other than loopback, a server needs TLS. Run `atomix cert init NAME --dir ca`
-once, copy that directory to every server, and add --tls-ca-key ca/ca.key.
+once, copy ca/ca.pem and ca/ca.key to every server, and add --tls-ca-key ca/ca.key.
 
 You can also put any setting in the --config file, as in data-dir = \"data/1\", or in an environment
 variable, such as ATOMIX_DATA_DIR. Flags override environment variables, which override the file.

@@ -47,14 +47,15 @@ Example:
   atomix upgrade status --cluster 127.0.0.1:8701
 
 Lines of the output:
-  upgrade                 `in-progress` if some new features are still disabled, `held` if a hold is
-                          keeping them disabled, `finished` if all are enabled, or `next-is-held` if
-                          all are enabled and a hold is in place for the next upgrade.
-  held                    How long the hold has been in place, and what created it.
-  ends                    When the hold ends.
-  hold-upgrades           The longest --hold-upgrades setting among the voters and standbys.
-  new features still off  Features that some members support, but that aren't enabled yet.
-  waiting for             Members that don't support those features yet, or aren't responding.")]
+  upgrade                  `in-progress` if some new features are still disabled, `held` if a hold is
+                           keeping them disabled, `finished` if all are enabled, or `next-is-held` if
+                           all are enabled and a hold is in place for the next upgrade.
+  held                     How long the hold has been in place, and what created it.
+  ends                     When the hold ends.
+  hold-upgrades            The longest --hold-upgrades setting among the voters and standbys.
+  changes not enabled yet  The internal names of the new version's features, and the resource types
+                           that it changes. These keep their old behavior until the upgrade is finished.
+  waiting for              Members that don't support those changes yet, or aren't responding.")]
     Status(ClusterQuery),
     /// Enables the new features that all members support, and ends the hold. This can't be undone
     #[command(after_help = "\

@@ -85,7 +85,7 @@ fn as_text(status: &UpgradeStatus) -> String {
     if !status.switched_on.is_empty() {
         facts.row(["switched on", &list(&status.switched_on)]);
     }
-    facts.row(["new features still off", &list(&status.pending)]);
+    facts.row(["changes not enabled yet", &list(&status.pending)]);
     facts.row(["waiting for", &list(&status.waiting_for)]);
     facts.to_string().trim_end().into()
 }

@@ -182,7 +182,8 @@ pub(crate) fn why_waiting(node: &Node, forming: &Forming) -> String {
         Err(Obstacle::ExpectsCluster(address)) => format!(
             "{address} reports that the cluster already exists, but no member is responding at the seed \
              addresses. This server won't form a new cluster, because a new cluster wouldn't have the \
-             existing data. Start the existing members, or correct the seeds"
+             existing data. Start the existing members, or correct the seeds. If all of their data is \
+             lost, restore a backup on one server with `atomix restore`"
         ),
         Err(Obstacle::OldSeed(cluster)) => format!(
             "a seed belongs to cluster {cluster}, whose version is too old for this server to join. This \

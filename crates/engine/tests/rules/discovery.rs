@@ -102,6 +102,7 @@ fn u1_new_servers_beside_the_last_survivor_wait_even_after_its_death() {
     }
     world.run(LONG);
     assert_waits(&world, last, "reports that the cluster already exists");
+    assert_waits(&world, last, "restore a backup");
     (0..2).for_each(|server| world.start(server));
     world.until_ready();
     assert_eq!(clusters(&world), 1);

@@ -157,7 +157,10 @@ impl Layers {
             "" => "for a client, not for a server".into(),
             names => format!("valid for {names}, but doesn't include the advertised address or a server ID"),
         };
-        let advice = format!("issue one with `atomix cert server {own}`");
+        let mut advice = format!("issue one with `atomix cert server {own}`");
+        if names.is_empty() {
+            advice += ", or unset the ATOMIX_TLS_* variables if they hold your own client credentials";
+        }
         Err(self.refuse(&["tls-cert"], &format!("the certificate is {problem}: {advice}")))
     }
 }
