@@ -45,6 +45,20 @@ use crate::definition::Definition;
 ///   still roll back an `Err`, but the client gets it inside `Ok`.
 /// - The `kind` can't be `map` or `lock`, because stored data uses those names for built-in types.
 ///
+/// Your methods must be deterministic. To have Clippy catch the most common mistakes, put
+/// `#![deny(clippy::disallowed_types)]` at the top of the file that defines your state, and add this to
+/// `clippy.toml`:
+///
+/// ```toml
+/// disallowed-types = [
+///   "std::collections::HashMap",
+///   "std::collections::HashSet",
+///   "std::fs::File",
+///   "std::time::Instant",
+///   "std::time::SystemTime",
+/// ]
+/// ```
+///
 /// # Arguments
 ///
 /// | Argument | Meaning |
@@ -82,6 +96,9 @@ use crate::definition::Definition;
 /// | `checks_first` | You promise that the command has changed nothing when it returns `Err`, so the servers skip the rollback, which would clone the state. |
 /// | `for_readers` | The command requires only read permission. Use this for a command that starts a watch, for example. |
 /// | `frees` | The command only removes data or releases something, so the cluster accepts it even when the quota is exceeded or the disks are full. |
+///
+/// You can add `checks_first` to a deployed command, or remove it, only if the command changes nothing,
+/// publishes nothing and sets no timer before it returns `Err`, in every revision.
 ///
 /// # Transactions
 ///

@@ -7,6 +7,9 @@
 //! rolled-back leader, it knows only that its snapshot was committed. If that leader has already removed this
 //! server, the two never compare their logs. New entries with the same terms and indexes as the lost ones may
 //! also go unnoticed until the leader compares the members' copies (M14).
+//!
+//! If this server wins an election after the rolled-back servers have committed new writes, those servers
+//! seal their own storage instead, and an operator has to restore the cluster.
 
 use atomix_engine::StopReason;
 use atomix_storage::StorageError;

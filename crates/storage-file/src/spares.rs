@@ -6,7 +6,7 @@
 //!
 //! New segments must leave space for the next snapshot. The state, and therefore the snapshot, can grow by
 //! about as much as the log does. A new segment therefore normally takes at most half of the space that the
-//! snapshot would leave free.
+//! snapshot would leave free. If that is less than a short segment, the disk counts as full.
 
 use atomix_storage::{Space, StorageError};
 

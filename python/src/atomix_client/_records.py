@@ -183,7 +183,11 @@ class QueueSettings:
     until the task is delivered again or becomes dead. A handler can ask for more time with `Attempt.extend`.
     """
     time_limit: Duration | None = None
-    """How long an attempt may run before it fails. `Attempt.extend` can't extend this limit."""
+    """How long an attempt may run before it fails. `Attempt.extend` can't extend this limit.
+
+    An `async` handler is canceled at the limit. The worker measures it from the task's arrival, so after a
+    slow delivery, the handler can briefly overlap with the next task of its group in another process.
+    """
     backoff: tuple[Duration, Duration] = (0.25, 300)
     """The wait before the first retry of a failed task, and the longest wait between retries.
 

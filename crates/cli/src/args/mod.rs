@@ -162,6 +162,9 @@ Examples:
 
 Exits with 1 if the resource doesn't exist, or if it is in use, such as a lock that a client holds.
 
+--recursive isn't atomic. It skips the resources that it can't delete, and exits with 4 if it
+deleted only some of them.
+
 With --force, the command first revokes what clients hold. It then waits until each holder has
 released the resource or lost its session. If that takes longer than --timeout, the command exits
 with 4, and the cluster completes the deletion later. Until then, no client can acquire anything at
@@ -245,6 +248,10 @@ acknowledged before the command started. An existing file is only replaced once 
 complete and verified. If two runs write to the same file at the same time, the newer state is kept.
 Don't copy a running server's data directory instead, because such a copy isn't a valid backup.
 
+Only its owner can read a new backup file. A file that is replaced keeps its owner, group and mode.
+With --keep, a backup that fails verification is left as atomix-unverified.backup, and a run waits
+up to 15 minutes for another one that uses the same directory.
+
 `atomix backup verify` checks a backup without contacting a cluster. It exits with 0 if this build
 of atomix can restore the backup, and with 6 otherwise. If the backup contains resource types that
 this build doesn't know, the command still verifies the checksums, and lists those types.
@@ -281,7 +288,9 @@ If you restore from a data directory, any writes that only reached other servers
 
 The new cluster rejects the old cluster's servers, as well as clients that were connected to the old
 cluster. Its fencing tokens are higher than the old ones. Locks that were held are released when the
-sessions of their old holders expire.")]
+sessions of their old holders expire.
+
+The servers get new IDs, so update any certificate or script that has one.")]
     Restore {
         /// Backup file, `-` for standard input, or the data directory of a stopped server. The source isn't
         /// modified

@@ -25,10 +25,15 @@ Use --token to make sure that you only revoke the holder you mean, even if you r
 the lock changes hands in the meantime. `atomix lock status` shows the holder's session and fencing
 token, and `atomix holders` shows which client it is.
 
+The holder also loses any permits, read locks or shards that it acquired earlier at the same path.
+
 The next client only takes over once the holder has released what was revoked. If the holder doesn't
 release it within --grace, the cluster ends the holder's session, which also releases everything
 else that the session holds. The cluster first waits for the session timeout to pass, so that two
 holders never overlap. Interrupting this command doesn't cancel the revocation.
+
+Every server logs the revocation with this command's --label. It logs it again, with
+`replayed=true`, when it replays its log.
 
 The command prints the holders, and waits until the revocation is complete. It exits with 1 if there
 was nothing to revoke, and with 4 if it couldn't wait for the result. If the cluster has ACL rules,

@@ -77,6 +77,8 @@ When a shard moves to another member or is lost, its command and every process t
 started receive SIGTERM, followed by SIGKILL within --grace. They are stopped before another member
 gets the shard. A command that exits on its own is restarted after a delay of up to 10 seconds.
 
+Each shard costs two processes, your command and its supervisor, and a few file descriptors.
+
 This process rejoins automatically after a cluster outage. If another process is already using the
 same --member name, this one waits as a standby until the other one leaves.
 

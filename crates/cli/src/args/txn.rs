@@ -78,6 +78,9 @@ Operations for "then":
 Keys and values are JSON, so 5 is a number and "5" is a string. Other atomix commands store keys and
 values as strings unless you run them with --json.
 
+The `equals` conditions ignore the order of an object's fields, and treat 1.0 as 1. The "ttl" and
+"delay" fields take a duration, such as "30s".
+
 A path that has no resource counts as an empty resource. The command creates it temporarily, which
 needs the `write` permission even for a read.
 
@@ -85,6 +88,16 @@ Each result is printed as a line that starts with its list and position, such as
 by its fields, separated by tabs. If there are changes, the last line shows their version. With
 --json, the output is one object with the fields `done`, `version`, `read` and `then`, or with
 `done` and `unmet` if a condition isn't met.
+
+Fields of the results:
+  map get, value get      value, version
+  map list                key and value, for each entry
+  set list, multimap get  value, for each entry
+  other reads, queue pop  value
+  long add                value, which is the new total
+  topic publish           subscriptions
+  tasks submit            id, added, and in JSON also id_text
+  tasks cancel            removed
 
 Exits with 10 if a condition isn't met, and with 1 if the cluster rejects an operation. In both
 cases, nothing is changed."#)]
