@@ -67,8 +67,8 @@ fn newest_members(answers: &[Answer]) -> &[Member] {
     answered(answers).max_by_key(|status| status.configuration_index).map_or(&[], |status| &status.members)
 }
 
-/// Asks the leader for each member's zone and next planned change if the cluster uses automatic roles. Returns
-/// an empty list otherwise, or if this client doesn't have the `manage` permission.
+/// Asks the leader for each member's zone and next planned change if the cluster uses automatic roles.
+/// Returns an empty list otherwise, or if this client doesn't have the `manage` permission.
 pub(crate) async fn outlooks(
     transport: &dyn Transport,
     leader: Option<&Status>,

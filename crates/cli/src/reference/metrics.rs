@@ -1,6 +1,6 @@
 //! Lists the metrics, from the descriptions that the code gives to the metrics recorder.
 //!
-//! A definition is any tuple or argument list that starts with the metric's name and also contains a sentence.
+//! A definition is any tuple or argument list that starts with the metric's name and contains a sentence.
 //! The tests of the server, of the HTTP gateway and of `example-traces` compare the page with the metrics of
 //! running programs, so they fail if this module misses a definition there.
 
@@ -42,7 +42,7 @@ them for accounting.",
     ),
     (
         "HTTP",
-        "The `listener` label says which of the server's addresses is meant: `http`, `admin` or `etcd`.",
+        "The `listener` label names one of the server's addresses: `http`, `admin` or `etcd`.",
         &["http/src/server/meters.rs", "http/src/server/certificate.rs"],
     ),
     (

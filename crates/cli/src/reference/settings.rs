@@ -19,7 +19,7 @@ unit in quotes.
 
 | Unit | Format | Examples |
 |---|---|---|
-| `DURATION` | A number followed by `ms`, `s`, `m`, `h` or `d`. You can combine units, starting with the largest. | `1.5s`, `1h30m` |
+| `DURATION` | A number followed by `ms`, `s`, `m`, `h`, `d` or `w`. You can combine units, starting with the largest. | `1.5s`, `1h30m` |
 | `SHORTEST..LONGEST` | A range of two durations. | `300ms..600ms` |
 | `BYTES` | A number with an optional unit. `KiB`, `MiB` and `GiB` (or `Ki`, `Mi` and `Gi`) are powers of 1,024, and `kB`, `MB` and `GB` (or `k`, `M` and `G`) are powers of 1,000. | `4096`, `512Mi`, `1.5GB` |
 | `BOOL` | `true` or `false`. A flag without a value means `true`. | `--require-auth` |

@@ -363,7 +363,7 @@ impl Context<'_> {
     ///
     /// The generator is seeded with the index of the current log entry.
     ///
-    /// To use it, add the `rand` crate to your dependencies, and import `rand::Rng`.
+    /// To use it, add `rand` 0.10 to your dependencies, and import `rand::RngExt`.
     pub fn random(&mut self) -> &mut Xoshiro256PlusPlus {
         let random = self.entry.random();
         if let Some(recorder) = self.recorder {
