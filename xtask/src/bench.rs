@@ -30,11 +30,12 @@ pub(crate) fn run(
             | Benchmark::HttpReaders
             | Benchmark::Tasks
             | Benchmark::RateLimiter
+            | Benchmark::Width
             | Benchmark::Quota
     );
     if !has_options && !arguments.is_empty() {
         return Err(usage(
-            "only peers, embedded, http, http-readers, tasks, rate-limiter and quota take arguments",
+            "only peers, embedded, http, http-readers, tasks, rate-limiter, width and quota take arguments",
         ));
     }
     if baseline.is_some() && benchmark != Benchmark::Peers {
@@ -59,7 +60,7 @@ fn build(profile: &str, benchmark: Benchmark) -> Command {
     let mut build = cargo(&words("build --locked --package bench --package atomix-cli"));
     build.args(["--profile", profile]);
     match benchmark {
-        Benchmark::Peers => _ = build.arg("--features=bench/others,atomix-cli/etcd"),
+        Benchmark::Peers | Benchmark::Width => _ = build.arg("--features=bench/others,atomix-cli/etcd"),
         Benchmark::Operations => _ = build.arg("--features=bench/etcd"),
         Benchmark::Expensive => _ = build.arg("--features=atomix-cli/etcd"),
         _ => {}

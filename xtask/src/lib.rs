@@ -104,7 +104,7 @@ enum Task {
         #[arg(long, value_name = "COMMIT")]
         baseline: Option<String>,
         benchmark: bench::Benchmark,
-        /// Options for peers, embedded, http, http-readers, tasks, rate-limiter or quota; `-- --help` lists them
+        /// Options of the benchmark, if it has any; `-- --help` lists them
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<std::ffi::OsString>,
     },

@@ -50,6 +50,9 @@ enum Command {
     Tasks(peers::tasks::Options),
     /// The rate limiter beside `put`, and beside a limiter in Lua on Redis
     RateLimiter(peers::rate_limiter::Options),
+    /// Latency of every resource through every interface, with and without TLS
+    #[cfg(feature = "others")]
+    Width(peers::width::Options),
     /// Memory of servers at their quota, with the most wasteful data of each kind
     Quota(standalone::quota::Options),
     /// One member of the floor
@@ -93,6 +96,8 @@ fn run(arguments: Arguments) -> Result<End> {
         Command::HttpReaders(options) => peers::drive(peers::http::readers::run(&options))?,
         Command::Tasks(options) => peers::drive(peers::tasks::run(&options))?,
         Command::RateLimiter(options) => peers::drive(peers::rate_limiter::run(&options))?,
+        #[cfg(feature = "others")]
+        Command::Width(options) => peers::drive(peers::width::run(&options))?,
         Command::Quota(options) => return harness::server::run(standalone::quota::run(&options)),
         Command::Floor(options) => peers::floor::run(&options)?,
         Command::Holders(options) => peers::drive(peers::crowd::holders::run(&options))?,

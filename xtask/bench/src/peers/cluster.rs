@@ -146,6 +146,12 @@ impl<'a> Cluster<'a> {
         }
     }
 
+    /// Returns the address of the etcd gateway of a member that also serves native clients.
+    #[cfg(feature = "others")]
+    pub(crate) fn etcd_address(&self, member: usize) -> String {
+        address(self.ports[member].etcd)
+    }
+
     pub(crate) fn pids(&self) -> Vec<u32> {
         self.children.iter().map(Child::id).collect()
     }
@@ -197,7 +203,13 @@ pub(super) fn folder_on_disk(data: &Path) -> Result<TempDir> {
 }
 
 fn free_ports() -> Result<Ports> {
-    Ok(Ports { client: free_port()?, peer: free_port()?, election: free_port()?, http: free_port()? })
+    Ok(Ports {
+        client: free_port()?,
+        peer: free_port()?,
+        election: free_port()?,
+        http: free_port()?,
+        etcd: free_port()?,
+    })
 }
 
 /// Returns a new port each time, so that clients of an earlier cluster do not reach a later one.

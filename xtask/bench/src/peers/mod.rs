@@ -11,12 +11,15 @@ mod large;
 mod load;
 mod machine;
 mod outage;
+mod python;
 pub(crate) mod rate_limiter;
 mod redis;
 mod security;
 pub(crate) mod slow;
 mod system;
 pub(crate) mod tasks;
+#[cfg(feature = "others")]
+pub(crate) mod width;
 
 use harness::task::Result;
 use tokio::signal::unix::{SignalKind, signal};

@@ -11,7 +11,7 @@ use atomix_transport::Transport;
 use atomix_transport_tcp::TcpTransport;
 use harness::task::Result;
 
-const CLIENT: &str = "bench";
+pub(crate) const CLIENT: &str = "bench";
 pub(crate) const OPERATOR: &str = "operator";
 
 /// The variable by which a child process gets the certificate and the key of the authority.
@@ -30,10 +30,15 @@ pub(crate) fn shared_authority() -> (&'static str, String) {
 /// The TLS settings of etcd's measured clients, which also show a certificate.
 #[cfg(feature = "others")]
 pub(crate) static ETCD_CONNECTOR: LazyLock<tokio_rustls::TlsConnector> =
-    LazyLock::new(|| etcd_connector().expect("the certificates are valid"));
+    LazyLock::new(|| connector("h2").expect("the certificates are valid"));
+
+/// The TLS settings of the measured HTTP clients.
+#[cfg(feature = "others")]
+pub(crate) static HTTP_CONNECTOR: LazyLock<tokio_rustls::TlsConnector> =
+    LazyLock::new(|| connector("http/1.1").expect("the certificates are valid"));
 
 #[cfg(feature = "others")]
-fn etcd_connector() -> Result<tokio_rustls::TlsConnector> {
+fn connector(protocol: &str) -> Result<tokio_rustls::TlsConnector> {
     use tokio_rustls::rustls::client::Resumption;
     use tokio_rustls::rustls::crypto::aws_lc_rs;
     use tokio_rustls::rustls::pki_types::pem::PemObject as _;
@@ -49,7 +54,7 @@ fn etcd_connector() -> Result<tokio_rustls::TlsConnector> {
             vec![CertificateDer::from_pem_slice(issued.certificate_pem().as_bytes())?],
             PrivateKeyDer::from_pem_slice(issued.key_pem().as_bytes())?,
         )?;
-    settings.alpn_protocols = vec![b"h2".into()];
+    settings.alpn_protocols = vec![protocol.into()];
     // Separate programs could not resume each other's sessions.
     settings.resumption = Resumption::disabled();
     Ok(Arc::new(settings).into())
@@ -77,12 +82,27 @@ pub(crate) fn server_flags(flags: [&str; 3], address: &str, folder: &Path) -> Re
     let issued = AUTHORITY.server(&[address], Validity::days(1))?;
     let files =
         flags.into_iter().zip([AUTHORITY.certificate_pem(), issued.certificate_pem(), issued.key_pem()]);
-    let flag = |(name, pem): (&str, &str)| {
-        let file = folder.join(name);
-        fs::write(&file, pem)?;
-        Ok(format!("--{name}={}", file.display()))
-    };
-    files.map(flag).collect()
+    files.map(|(name, pem)| Ok(format!("--{name}={}", write(folder, name, pem)?))).collect()
+}
+
+/// Writes the files of a measured client into a folder. Returns the variables by which the command line and
+/// the Python client find them.
+#[cfg(feature = "others")]
+pub(crate) fn client_variables(folder: &Path) -> Result<Vec<(&'static str, String)>> {
+    let issued = AUTHORITY.client(CLIENT, Validity::days(1))?;
+    let files = [
+        ("ATOMIX_TLS_CA", AUTHORITY.certificate_pem()),
+        ("ATOMIX_TLS_CERT", issued.certificate_pem()),
+        ("ATOMIX_TLS_KEY", issued.key_pem()),
+    ];
+    files.into_iter().map(|(name, pem)| Ok((name, write(folder, name, pem)?))).collect()
+}
+
+/// Writes a file, and returns its path.
+fn write(folder: &Path, name: &str, pem: &str) -> Result<String> {
+    let file = folder.join(name);
+    fs::write(&file, pem)?;
+    Ok(file.display().to_string())
 }
 
 /// Gives the measured clients only the rights that they need, and checks that the cluster refuses them the rest.

@@ -40,6 +40,8 @@ pub(crate) struct Ports {
     pub(crate) peer: u16,
     pub(crate) election: u16,
     pub(crate) http: u16,
+    /// The etcd gateway of a member that also serves native clients.
+    pub(crate) etcd: u16,
 }
 
 /// The host at which clients and members reach a member.
@@ -73,11 +75,13 @@ pub(crate) struct System {
     pub(crate) program: PathBuf,
     /// Whether the members serve HTTP. Those of etcd always do.
     pub(crate) has_http: bool,
+    /// Whether members that serve native clients also run the etcd gateway.
+    pub(crate) has_etcd: bool,
 }
 
 impl System {
     pub(crate) fn new(kind: Kind, name: &str, program: &Path) -> Self {
-        System { kind, name: name.into(), program: program.into(), has_http: false }
+        System { kind, name: name.into(), program: program.into(), has_http: false, has_etcd: false }
     }
 
     /// Returns Atomix with this server binary. The default is the binary beside this program.
@@ -151,6 +155,7 @@ impl System {
                 if self.has_http {
                     command.args(["--http", &address(own.http)]);
                 }
+                command.args(self.has_etcd.then(|| format!("--etcd-listen={}", address(own.etcd))));
                 command.arg("--data-dir").arg(data);
             }
             Kind::Gateway => {

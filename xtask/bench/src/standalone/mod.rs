@@ -23,6 +23,7 @@ pub(crate) fn run(benchmark: Benchmark) -> Result<End> {
         Benchmark::Log => log::run().map(|()| End::Passed),
         Benchmark::Operations => Ok(crate::operations::run()?.into()),
         Benchmark::Groups => Ok(crate::operations::groups::run().into()),
+        Benchmark::Width => Err("this benchmark needs a build with `--features others`".into()),
         _ => server::run(with_servers(benchmark)),
     }
 }

@@ -32,7 +32,7 @@ pub(crate) enum Watch {
     Topic(Box<Messages<Bytes>>),
 }
 
-fn builder(is_secure: bool) -> AtomixBuilder {
+pub(crate) fn builder(is_secure: bool) -> AtomixBuilder {
     let builder = atomix::Atomix::builder();
     if is_secure { builder.transport(security::TRANSPORT.clone()) } else { builder }
 }

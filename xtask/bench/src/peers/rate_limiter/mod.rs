@@ -3,14 +3,12 @@
 mod callers;
 
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
 use atomix::Atomix;
 use harness::task::{Context as _, Result};
 use serde::Serialize;
-use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 use tokio::sync::Mutex;
 
@@ -21,6 +19,7 @@ use crate::peers::cluster::Cluster;
 use crate::peers::load::{ClosedLoop, key};
 use crate::peers::machine::{self, Usage};
 use crate::peers::outage::ready;
+use crate::peers::python::Script;
 use crate::peers::redis::Redis;
 use crate::peers::system::System;
 use crate::peers::tasks::output;
@@ -52,7 +51,7 @@ pub(crate) struct Options {
     /// Binary of Redis
     #[arg(long, value_name = "PATH", default_value = "redis-server")]
     redis: PathBuf,
-    /// Also measure the Python client, with this interpreter, which needs the package h11
+    /// Also measure the Python client, with this interpreter, which needs the packages h11 and httptools
     #[arg(long, value_name = "PATH")]
     python: Option<PathBuf>,
     /// Folder on a disk for the servers' temporary files
@@ -237,19 +236,13 @@ async fn measure_python(
         "url": format!("http://{gateway}"), "map": MAP, "limiter": LIMITER, "keys": keys, "acquire": call,
         "callers": load.workers, "pauses": [load.warm_up.as_secs_f64(), load.length.as_secs_f64()],
     });
-    let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../python");
-    let mut command = Command::new(python);
-    command.args(["-B", "-m", "tools.limiter_load", &plan.to_string()]);
-    command.env("PYTHONPATH", std::env::join_paths([package.join("src"), package])?);
-    let mut script = command.stdout(Stdio::piped()).kill_on_drop(true).spawn().context(python.display())?;
-    let mut lines = BufReader::new(script.stdout.take().ok_or("the script has no output")?).lines();
+    let mut script = Script::start(python, "limiter_load", &plan.to_string(), &[])?;
     let mut sample = async || -> Result<(f64, f64, Usage)> {
-        let line = lines.next_line().await?.ok_or("the Python script has failed")?;
-        let (calls, seconds) = serde_json::from_str(&line)?;
+        let (calls, seconds) = script.read().await?;
         Ok((calls, seconds, Usage::now(&load.servers)?))
     };
     let (before, after) = (sample().await?, sample().await?);
-    ensure!(script.wait().await?.success(), "the Python script has failed");
+    script.finish().await?;
     let calls = after.0 - before.0;
     Ok((calls / (after.1 - before.1), after.2.per_operation(before.2, calls).servers_micros))
 }

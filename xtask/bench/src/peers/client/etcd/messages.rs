@@ -10,6 +10,15 @@ pub(super) struct Key {
     pub(super) key: String,
 }
 
+/// etcd's `RangeRequest` for several keys.
+#[derive(Message)]
+pub(super) struct Span {
+    #[prost(string, tag = "1")]
+    pub(super) start: String,
+    #[prost(string, tag = "2")]
+    pub(super) end: String,
+}
+
 /// etcd's `PutRequest`.
 #[derive(Message)]
 pub(super) struct Put {
@@ -42,6 +51,8 @@ pub(super) struct Compare {
 /// etcd's `RequestOp`.
 #[derive(Message)]
 pub(super) struct Operation {
+    #[prost(message, optional, tag = "1")]
+    pub(super) get: Option<Key>,
     #[prost(message, optional, tag = "2")]
     pub(super) put: Option<Put>,
 }
@@ -51,6 +62,15 @@ pub(super) struct Operation {
 pub(super) struct TxnResponse {
     #[prost(bool, tag = "2")]
     pub(super) succeeded: bool,
+    #[prost(message, repeated, tag = "3")]
+    pub(super) results: Vec<OperationResult>,
+}
+
+/// etcd's `ResponseOp`.
+#[derive(Message)]
+pub(super) struct OperationResult {
+    #[prost(message, optional, tag = "1")]
+    pub(super) range: Option<Range>,
 }
 
 /// etcd's `RangeResponse`.

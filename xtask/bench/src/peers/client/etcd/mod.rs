@@ -18,7 +18,7 @@ use super::{Client, Operator, Progress};
 use crate::peers::security;
 use messages::{
     Changes, Compare, Grant, Key, Lease, Lock, LockResponse, NewMember, Operation, Put, Range, SnapshotPart,
-    Status, Txn, TxnResponse, Watch,
+    Span, Status, Txn, TxnResponse, Watch,
 };
 
 /// Lifetime of a lock holder's lease. It is longer than any measurement.
@@ -58,6 +58,28 @@ impl<const IS_SECURE: bool> Etcd<IS_SECURE> {
             Some(trailers) if trailers.get("grpc-status").is_some_and(|status| status == "0") => Ok(reply),
             trailers => Err(format!("{method}: {trailers:?}").into()),
         }
+    }
+
+    /// Returns the number of keys in a folder, and reads them all.
+    pub(crate) async fn list(&self, folder: &str) -> Result<usize> {
+        let span = Span { start: format!("{folder}/"), end: format!("{folder}0") };
+        Ok(self.call::<Range>("etcdserverpb.KV/Range", span).await?.entries.len())
+    }
+
+    /// Writes keys in one transaction. Returns the number of writes.
+    pub(crate) async fn put_all(&self, keys: &[String], value: &Bytes) -> Result<usize> {
+        Ok(self.commit(keys.iter().map(|key| put(key, value)).collect()).await?.results.len())
+    }
+
+    /// Reads keys in one transaction. Returns the number of keys that exist.
+    pub(crate) async fn get_all(&self, keys: &[String]) -> Result<usize> {
+        let get = |key: &String| Operation { get: Some(Key { key: key.clone() }), put: None };
+        let results = self.commit(keys.iter().map(get).collect()).await?.results;
+        Ok(results.into_iter().filter_map(|result| result.range).map(|range| range.entries.len()).sum())
+    }
+
+    async fn commit(&self, on_success: Vec<Operation>) -> Result<TxnResponse> {
+        self.call("etcdserverpb.KV/Txn", Txn { conditions: Vec::new(), on_success }).await
     }
 
     /// Returns the id of a new lease.
@@ -123,8 +145,8 @@ impl<const IS_SECURE: bool> Client for Etcd<IS_SECURE> {
     async fn put_both_if(&self, keys: [&str; 2], expected: &Bytes, value: &Bytes) -> Result<bool> {
         let compare =
             |key: &str| Compare { target: COMPARES_VALUE, key: key.into(), value: expected.clone() };
-        let put = |key: &str| Operation { put: Some(Put { key: key.into(), value: value.clone() }) };
-        let request = Txn { conditions: keys.map(compare).into(), on_success: keys.map(put).into() };
+        let request =
+            Txn { conditions: keys.map(compare).into(), on_success: keys.map(|key| put(key, value)).into() };
         Ok(self.call::<TxnResponse>("etcdserverpb.KV/Txn", request).await?.succeeded)
     }
 
@@ -179,6 +201,10 @@ impl<const IS_SECURE: bool> Operator for Etcd<IS_SECURE> {
         let new = NewMember { peer_url: format!("http://{peer}"), is_learner: true };
         Self::connect(leader).await?.call("etcdserverpb.Cluster/MemberAdd", new).await
     }
+}
+
+fn put(key: &str, value: &Bytes) -> Operation {
+    Operation { get: None, put: Some(Put { key: key.into(), value: value.clone() }) }
 }
 
 /// Begins HTTP/2 on a connection.

@@ -1,0 +1,180 @@
+"""Times the operations of `cargo xtask bench width` through the synchronous client.
+
+The only argument is the address of a gateway, or a `redis://` URL to measure redis-py instead. The script
+prints one line when it is ready. It then reads one operation per line, and responds with the latencies of its
+calls, or with `null` if the client doesn't have the operation. All lines are JSON.
+"""
+
+import importlib
+import json
+import sys
+import time
+from collections.abc import Callable
+from contextlib import AbstractContextManager, ExitStack
+from dataclasses import dataclass
+from typing import Any, TypeAlias
+
+from atomix_client import Client, Transaction
+
+# These match the constants in xtask/bench/src/peers/width.
+LEAST_CALLS = 3
+PLENTY = 1_000_000_000
+BURST = 1_000_000
+TIMEOUT = 60
+
+# Makes one call, and returns whether its result was right.
+Call: TypeAlias = Callable[[], bool]
+
+
+@dataclass
+class Work:
+    operation: str
+    path: str
+    key: str
+    value: str
+    count: int
+    seconds: float
+
+    def keys(self) -> list[str]:
+        return [f"k{number:019}" for number in range(self.count)]
+
+
+def map_calls(client: Client, work: Work, stack: ExitStack) -> dict[str, Call]:
+    key, value = work.key, work.value
+    table, binary, data = client.map(work.path, str), client.map(work.path, bytes), value.encode()
+    upper = value.upper()
+    if work.operation == "Watch":
+        changes = stack.enter_context(table.watch())
+
+    def sync() -> bool:
+        with table.watch(syncing=True) as items:
+            entries = 0
+            while (item := items.next(TIMEOUT)).kind != "synced":
+                entries += item.kind == "added"
+        return entries == work.count
+
+    return {
+        "Put": lambda: table.put(key, value) > 0,
+        "PutBinary": lambda: binary.put(key, data) > 0,
+        "Get": lambda: table.get(key) == value,
+        "Update": lambda: table.update(key, lambda old: upper if old == value else value) in (value, upper),
+        "List": lambda: len(list(table.items())) == work.count,
+        "Watch": lambda: table.put(key, value) > 0 and changes.next(TIMEOUT).value == value,
+        "Sync": sync,
+    }
+
+
+def transaction_calls(client: Client, work: Work) -> dict[str, Call]:
+    if work.operation not in ("WriteKeys", "ReadKeys", "AddToCounters"):
+        return {}
+    table, keys = client.map(work.path, str), work.keys()
+    counters = [client.number(f"{work.path}/{key}") for key in keys]
+
+    def write() -> bool:
+        transaction = client.transaction()
+        for key in keys:
+            table.within(transaction).put(key, work.value)
+        return transaction.commit() is not None
+
+    def read(transaction: Transaction) -> bool:
+        return table.within(transaction).get_many(keys) == [work.value] * work.count
+
+    def add() -> bool:
+        with client.transaction() as transaction:
+            sums = [counter.within(transaction).add(1) for counter in counters]
+        return all(total.get() > 0 for total in sums)
+
+    return {"WriteKeys": write, "ReadKeys": lambda: client.transact(read), "AddToCounters": add}
+
+
+def coordination_calls(client: Client, work: Work) -> dict[str, Call]:
+    path = work.path
+    lock, semaphore = client.lock(path), client.semaphore(path, PLENTY)
+    election, group = client.election(path, str), client.group(path, str)
+    limiter = client.rate_limiter(path, 1, 60, burst=BURST)
+
+    def hold(claim: AbstractContextManager[Any]) -> bool:
+        with claim as grant:
+            return bool(grant.is_valid)
+
+    return {
+        "Lock": lambda: hold(lock),
+        "ReadLock": lambda: hold(lock.shared()),
+        "Semaphore": lambda: hold(semaphore),
+        "Election": lambda: hold(election.lead()),
+        "Join": lambda: hold(group.join(work.value)),
+        "Members": lambda: len(group.members()) == work.count,
+        "RateLimit": lambda: limiter.try_acquire(work.key).is_permitted,
+    }
+
+
+def other_calls(client: Client, work: Work, stack: ExitStack) -> dict[str, Call]:
+    path, key, value = work.path, work.key, work.value
+    cell, counter = client.value(path, str), client.number(path)
+    topic, tasks = client.topic(path, str), client.task_queue(path, str)
+    if work.operation == "Publish":
+        messages = stack.enter_context(topic.subscribe())
+
+    def publish() -> bool:
+        topic.publish(value)
+        return messages.next(TIMEOUT) == value
+
+    def take() -> bool:
+        tasks.submit(value)
+        if (attempt := tasks.take(TIMEOUT)) is None:
+            return False
+        attempt.done()
+        return attempt.data == value
+
+    return {
+        "ValueSet": lambda: cell.set(value) > 0,
+        "ValueGet": lambda: cell.get() == value,
+        "CounterAdd": lambda: counter.add(1) > 0,
+        "Publish": publish,
+        "Submit": lambda: tasks.submit(value).is_new,
+        "Abort": lambda: tasks.submit(value, key=key).is_new and tasks.abort_by_key(key),
+        "Take": take,
+        "Complete": lambda: tasks.submit_and_wait(value, timeout=TIMEOUT) == "done",
+    }
+
+
+def atomix_calls(client: Client, work: Work, stack: ExitStack) -> dict[str, Call]:
+    """Returns the calls by their operation. A handle costs nothing until it is used."""
+    data = map_calls(client, work, stack) | transaction_calls(client, work)
+    return data | coordination_calls(client, work) | other_calls(client, work, stack)
+
+
+def redis_calls(client: Any, work: Work, _stack: ExitStack) -> dict[str, Call]:
+    key, value = work.key, work.value
+    return {"Put": lambda: client.set(key, value) is True, "Get": lambda: bool(client.get(key) == value)}
+
+
+def measure(call: Call, work: Work) -> dict[str, object]:
+    millis: list[float] = []
+    cpu, end = time.process_time(), time.perf_counter() + work.seconds
+    while (begun := time.perf_counter()) < end or len(millis) <= LEAST_CALLS:
+        if not call():
+            raise RuntimeError(f"{work.operation} has got the wrong result")
+        millis.append((time.perf_counter() - begun) * 1e3)
+    return {"millis": millis, "cpu_micros": (time.process_time() - cpu) * 1e6}
+
+
+def main(url: str) -> None:
+    if url.startswith("redis://"):
+        # Only this comparison needs redis-py, so the type checker runs without it.
+        client = importlib.import_module("redis").from_url(url, decode_responses=True)
+    else:
+        client = Client(url)
+    calls = atomix_calls if isinstance(client, Client) else redis_calls
+    with client:
+        print(json.dumps("ready"), flush=True)
+        for line in sys.stdin:
+            work = Work(**json.loads(line))
+            with ExitStack() as stack:
+                call = calls(client, work, stack).get(work.operation)
+                result = measure(call, work) if call else None
+            print(json.dumps(result), flush=True)
+
+
+if __name__ == "__main__":
+    main(sys.argv[1])
