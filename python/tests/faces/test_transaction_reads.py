@@ -1,5 +1,7 @@
 """A transaction's reads see one state and its own writes, at a cost that is linear in their number."""
 
+import json
+
 import pytest
 
 from atomix_client import Conflict, NotDone
@@ -87,6 +89,29 @@ async def test_a_long_transaction_never_sees_half_of_another(
             await read()
     else:
         assert await read() == (None if change == "remove" else 1)
+
+
+@pytest.mark.parametrize(
+    ("version", "is_checked"),
+    [(1000, False), (1001, False), (2**47, True), (999, True), (None, True)],
+    ids=["idle", "busy", "restored", "behind", "unreported"],
+)
+async def test_an_old_entry_is_only_trusted_if_the_history_is_the_same(
+    relay: Relay, path: str, version: int | None, is_checked: bool
+) -> None:
+    def respond(rows: int, version: int | None) -> None:
+        body = json.dumps({"read": [{"value": 1, "version": 5}] * rows})
+        header = f"Atomix-Read-Version: {version}\r\n" if version else ""
+        head = f"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Type: application/json\r\n{header}"
+        relay.own_response = f"{head}\r\n{body}".encode()
+
+    async with Client(relay.url) as atomix:
+        table = atomix.map(path, int).within(atomix.transaction())
+        respond(len(KEYS), 1000)
+        await table.get_many(KEYS)
+        respond(1, version)
+        assert await table.get("last") == 1
+        assert (b"map version" in relay.requests[-1]) == is_checked
 
 
 async def test_concurrent_reads_are_checked_against_each_other(relay: Relay, path: str) -> None:

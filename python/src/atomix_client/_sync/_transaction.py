@@ -35,6 +35,12 @@ Part = dict[str, Any]
 _MAX_PARTS = 4096
 _CHEAP_CHECKS = 32
 """Checking this many earlier reads costs less than the extra request that skipping the check may cause."""
+_MAX_ADVANCE = 100_000
+"""How far the cluster's version may advance before a read has to check the earlier ones again.
+
+A restore brings back old values with their old versions. It also makes the cluster's version jump to the
+current time in microseconds, which is much further than this.
+"""
 _HELD = {"lock": "lock held", "leadership": "election held", "task": "tasks held"}
 
 
@@ -272,7 +278,8 @@ class Transaction:
         if seen_at is not None and len(self._seen) > max(_CHEAP_CHECKS, len(reads)):
             reply = read(self._link, Request("POST", "transactions", body={"read": reads}))
             versions = (untag(row.get("version")) if row else None for row in reply.json["read"])
-            if reply.read_version == seen_at or all(it and it <= seen_at for it in versions):
+            is_unchanged = reply.read_version == seen_at or all(it and it <= seen_at for it in versions)
+            if is_unchanged and seen_at <= (reply.read_version or 0) <= seen_at + _MAX_ADVANCE:
                 return reply
         body = {"if": self._seen, "read": reads}
         request = Request("POST", "transactions", body=body, accept=("condition-failed",))
