@@ -6,9 +6,10 @@ use atomix::{DistributedMap, MapChange, SyncItem};
 use atomix_http::json::Lookalike;
 
 use crate::args::{KeyAt, Map, ResourceQuery};
-use crate::exit::{self, Result, ensure, say};
-use crate::output::text::{excerpt, field, listed_value, name, shown};
+use crate::exit::{self, Result, ensure};
+use crate::output::text::{excerpt, field, shown};
 use crate::resources::hints::{may_be_mistyped, warn_of_lookalike, with_lookalike};
+use crate::resources::lines;
 use crate::resources::values::{print_values, raw, read, reject_lookalike, typed};
 
 /// The phrases that `At::follow` uses in its messages when watching a map or set.
@@ -56,11 +57,8 @@ pub(crate) async fn run(args: Map) -> Result {
         Map::List { look: ResourceQuery { at, json }, prefix } => {
             at.find(async |map: AnyMap| {
                 let mut entries = prefix.map_or_else(|| map.range(..), |prefix| map.range(Prefix(&prefix)));
-                while let Some(entry) = entries.next().await {
-                    let (key, value) = entry?;
-                    print_pair(&shown(&key, json), &shown(&value, json), json);
-                }
-                Ok(())
+                let line = |(key, value)| lines::pair(&shown(&key, json), &shown(&value, json), json);
+                lines::print(async || Ok(entries.next().await.transpose()?.map(line))).await
             })
             .await
         }
@@ -145,13 +143,6 @@ fn line(change: &MapChange<Any, Any>, is_json: bool) -> String {
     }
     let fields = [key, old, new].map(|value| value.map_or_else(String::new, |value| field(value, false)));
     format!("{kind}\t{}\t{version}", fields.join("\t"))
-}
-
-/// Prints a key and its value as one line of a listing.
-pub(crate) fn print_pair(key: &str, value: &str, json: bool) {
-    let key = name(key);
-    let value = listed_value(value);
-    if json { say!(r#"{{"key":{key},"value":{value}}}"#) } else { say!("{key}\t{value}") }
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ mod following;
 pub(crate) mod group;
 pub(crate) mod hints;
 pub(crate) mod holders;
+mod lines;
 pub(crate) mod list;
 pub(crate) mod management;
 pub(crate) mod map;

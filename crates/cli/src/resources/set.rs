@@ -5,11 +5,11 @@ use atomix::resource::encoding::Any;
 use atomix_http::json::Lookalike;
 
 use crate::args::{KeyAt, MultiMap, ResourceQuery, Set, SetValue};
-use crate::exit::{Result, ensure, say};
+use crate::exit::{Result, ensure};
 use crate::output::text::{change_line, name, shown};
 use crate::resources::hints::{may_be_mistyped, warn_of_lookalike, with_lookalike};
-use crate::resources::map;
 use crate::resources::values::{print_values, reject_lookalike, typed};
+use crate::resources::{lines, map};
 
 type AnySet = DistributedSet<Any>;
 type AnyMultiMap = DistributedMultiMap<Any, Any>;
@@ -33,10 +33,8 @@ pub(crate) async fn run(args: Set) -> Result {
         Set::List(ResourceQuery { at, json }) => {
             at.find(async |set: AnySet| {
                 let mut values = set.range(..);
-                while let Some(value) = values.next().await {
-                    say!("{}", name(&shown(&value?, json)));
-                }
-                Ok(())
+                let line = |value| name(&shown(&value, json));
+                lines::print(async || Ok(values.next().await.transpose()?.map(line))).await
             })
             .await
         }
@@ -105,11 +103,8 @@ pub(crate) async fn run_multimap(args: MultiMap) -> Result {
         MultiMap::List(ResourceQuery { at, json }) => {
             at.find(async |map: AnyMultiMap| {
                 let mut pairs = map.pairs();
-                while let Some(pair) = pairs.next().await {
-                    let (key, value) = pair?;
-                    map::print_pair(&shown(&key, json), &shown(&value, json), json);
-                }
-                Ok(())
+                let line = |(key, value)| lines::pair(&shown(&key, json), &shown(&value, json), json);
+                lines::print(async || Ok(pairs.next().await.transpose()?.map(line))).await
             })
             .await
         }
