@@ -12,6 +12,9 @@ use crate::exit::{Result, bail, try_write};
 use crate::output::stderr;
 use crate::signals;
 
+/// The most lines that wait for the writing thread, which prints all of them with one system call.
+const QUEUED_LINES: usize = 32;
+
 impl At {
     /// Opens a resource and prints its events until a signal arrives, standard output is closed, or `next`
     /// fails.
@@ -48,7 +51,7 @@ impl At {
 }
 
 async fn print(mut next: impl AsyncFnMut() -> Result<String>) -> Result {
-    let (lines, queue) = mpsc::channel(1);
+    let (lines, queue) = mpsc::channel(QUEUED_LINES);
     // Write on a separate thread, so that a slow reader of standard output can't block the runtime.
     let writing = tokio::task::spawn_blocking(|| write(queue));
     let end = loop {
@@ -68,8 +71,9 @@ async fn print(mut next: impl AsyncFnMut() -> Result<String>) -> Result {
 
 /// Writes the lines to standard output. Returns `false` if the reader closed the pipe.
 fn write(mut lines: mpsc::Receiver<String>) -> Result<bool> {
-    while let Some(line) = lines.blocking_recv() {
-        if !try_write((line + "\n").as_bytes())? {
+    let mut batch = Vec::new();
+    while lines.blocking_recv_many(&mut batch, QUEUED_LINES) > 0 {
+        if !try_write(String::from_iter(batch.drain(..).map(|line| line + "\n")).as_bytes())? {
             return Ok(false);
         }
     }
