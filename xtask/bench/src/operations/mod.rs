@@ -3,6 +3,10 @@
 //!
 //! The benchmark fails if an operation's cost grows much faster than its result, unless its case gives a
 //! reason.
+//!
+//! The operations are applied without a server. The time doesn't include freeing memory on another thread, or
+//! reads that the etcd gateway serves from its own copy of the state. A test fails if a built-in operation
+//! has no case.
 
 mod collections;
 mod coordination;

@@ -1,5 +1,13 @@
 //! Measures the latency of writes at a fixed rate on a cluster with a large state: with no other activity,
 //! during snapshots, and while a new member catches up.
+//!
+//! The state consists of 4 KiB values. Each write starts at its scheduled time even if earlier ones are still
+//! in flight, and its latency counts from then, including retries. Otherwise, a stall would barely show. One
+//! stall of the disk decides the p99.9 of a short round, so measure for at least a minute to compare tails.
+//!
+//! At this rate Atomix wouldn't need a snapshot, so the benchmark triggers one on every server with the first
+//! request of a backup. For etcd it uses `Maintenance.Snapshot`, which favors etcd, because only one server
+//! reads its state and nothing is written. ZooKeeper has no such request.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -229,3 +229,10 @@ fn the_simplest_types_come_back_unchanged_at_their_extremes() {
         );
     }
 }
+
+#[test]
+fn text_is_displayed_as_json() {
+    let text = String::from_iter(('\0'..='\u{100}').flat_map(|character| [character, 'é']));
+    assert_eq!(serde_json::from_str::<String>(&Any::Text(text.clone()).to_string()).unwrap(), text);
+    assert_eq!(Any::Text("\"a\\\r\n\té".into()).to_string(), r#""\"a\\\u000d\n\té""#);
+}

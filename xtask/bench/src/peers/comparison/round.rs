@@ -1,4 +1,11 @@
 //! Runs one round of the comparison on one system.
+//!
+//! Each transaction compares the values of two random keys and overwrites both. Every write stores the same
+//! value, so the conditions must hold, and an earlier transaction checks that the system rejects a false one.
+//! ZooKeeper's `multi` can't compare values.
+//!
+//! During a failover, one client on each follower starts a write every 2 ms. The row `million` fills a single
+//! server once, and then kills and restarts it three times with its files in the page cache.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,13 @@
 //! Measures a *crowd*: many clients that each have their own connection, session, lock and watch. The
 //! measurements show what the clients cost while idle, and how they get through a failover.
+//!
+//! After the leader changes, each client writes to its key once. A client is *lost* if that write fails or
+//! its watch misses the event. A guard is lost if the cluster didn't confirm its session in time. The clients
+//! share the cores with the servers, so the times include their own work.
+//!
+//! etcd's clients poll for a new leader and retry immediately, instead of waiting for a forwarded write to
+//! time out. With etcd's default leases, `--seconds` must be at least 2 for the idle cost to include a
+//! keep-alive from every client.
 
 pub(crate) mod holders;
 

@@ -2,6 +2,10 @@
 //!
 //! Three instances of the application form a cluster, each in its own process. For comparison, a fourth
 //! instance is only a client of that cluster, and a fifth doesn't start Atomix at all.
+//!
+//! The idle cost is measured first, with an empty map. All five processes run the same executable, so the
+//! differences show the memory that a server uses, but not the growth of the executable. The loads then run
+//! on one process at a time, with the keys and values of `bench peers`.
 
 pub(crate) mod application;
 

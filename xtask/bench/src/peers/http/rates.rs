@@ -1,4 +1,7 @@
 //! Measures writes and linearizable reads per second over HTTP. Atomix and etcd take turns within each round.
+//!
+//! One load generator drives Atomix's `/v1/maps/entry` and etcd's `/v3/kv` routes over persistent
+//! connections, each with one request in flight, and checks every response.
 
 use std::path::PathBuf;
 use std::sync::Arc;

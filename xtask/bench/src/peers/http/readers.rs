@@ -1,5 +1,8 @@
 //! Measures how much server memory is used by event streams whose readers have stalled while messages are
 //! still being published.
+//!
+//! All streams belong to one caller, so they share one subscription. The benchmark fails if the leader's
+//! resident memory grows by 64 MiB, if an election occurs, or if the server closes a stream too early.
 
 use std::fs::read_to_string;
 use std::path::PathBuf;

@@ -1,4 +1,8 @@
 //! Simulates network latency and a slow disk in the same way for every measured system.
+//!
+//! A proxy adds 1 ms in each direction, and every sync takes 2 ms longer. Syncs on different threads can
+//! overlap, as they do on a network disk. The measurement fails if a write is faster than those delays allow,
+//! or if a server had no delayed sync.
 
 pub(crate) mod disk;
 pub(crate) mod network;

@@ -3,6 +3,9 @@
 //!
 //! The expensive requests are the ones that the `operations` benchmark lists, sent to resources that are at
 //! their limits, and the ones with the largest results.
+//!
+//! The benchmark fails if an election occurs, or if the bystander loses its lock, its etcd lease or a write.
+//! Its writes do become slow, because each one waits behind one request from every other writer.
 
 mod etcd;
 
