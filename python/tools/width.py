@@ -1,11 +1,10 @@
 """Times the operations of `cargo xtask bench width` through the synchronous client.
 
-The only argument is the address of a gateway, or a `redis://` URL to measure redis-py instead. The script
-prints one line when it is ready. It then reads one operation per line, and responds with the latencies of its
-calls, or with `null` if the client doesn't have the operation. All lines are JSON.
+The only argument is the address of a gateway. The script prints one line when it is ready. It then reads one
+operation per line, and responds with the latencies of its calls, or with `null` if the client doesn't have the
+operation. All lines are JSON.
 """
 
-import importlib
 import json
 import sys
 import time
@@ -144,34 +143,23 @@ def atomix_calls(client: Client, work: Work, stack: ExitStack) -> dict[str, Call
     return data | coordination_calls(client, work) | other_calls(client, work, stack)
 
 
-def redis_calls(client: Any, work: Work, _stack: ExitStack) -> dict[str, Call]:
-    key, value = work.key, work.value
-    return {"Put": lambda: client.set(key, value) is True, "Get": lambda: bool(client.get(key) == value)}
-
-
-def measure(call: Call, work: Work) -> dict[str, object]:
+def measure(call: Call, work: Work) -> list[float]:
     millis: list[float] = []
-    cpu, end = time.process_time(), time.perf_counter() + work.seconds
+    end = time.perf_counter() + work.seconds
     while (begun := time.perf_counter()) < end or len(millis) <= LEAST_CALLS:
         if not call():
             raise RuntimeError(f"{work.operation} has got the wrong result")
         millis.append((time.perf_counter() - begun) * 1e3)
-    return {"millis": millis, "cpu_micros": (time.process_time() - cpu) * 1e6}
+    return millis
 
 
 def main(url: str) -> None:
-    if url.startswith("redis://"):
-        # Only this comparison needs redis-py, so the type checker runs without it.
-        client = importlib.import_module("redis").from_url(url, decode_responses=True)
-    else:
-        client = Client(url)
-    calls = atomix_calls if isinstance(client, Client) else redis_calls
-    with client:
+    with Client(url) as client:
         print(json.dumps("ready"), flush=True)
         for line in sys.stdin:
             work = Work(**json.loads(line))
             with ExitStack() as stack:
-                call = calls(client, work, stack).get(work.operation)
+                call = atomix_calls(client, work, stack).get(work.operation)
                 result = measure(call, work) if call else None
             print(json.dumps(result), flush=True)
 

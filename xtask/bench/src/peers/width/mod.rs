@@ -4,7 +4,6 @@
 //! To add an operation, give it a row in `work.rs`, its state in `fixture.rs`, and a case in each interface
 //! that has it. The Python cases are in `python/tools/width.py`.
 
-mod cpu;
 mod etcd;
 mod fixture;
 mod http;
@@ -18,7 +17,6 @@ use std::time::Duration;
 
 use atomix::{Atomix, Right};
 use harness::task::{Context as _, Result};
-use serde::Deserialize;
 use tokio::time::timeout;
 
 use self::fixture::Fixture;
@@ -33,33 +31,27 @@ use crate::peers::python::Script;
 use crate::peers::system::{Kind, System};
 use crate::peers::{client, machine, security};
 
-/// The name by which `--rows` selects the comparison with Redis.
-const CPU: &str = "cpu";
-
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// Time for each cell, which makes at least three calls
     #[arg(long, default_value = "0.2", value_parser = text::seconds)]
     seconds: Duration,
-    /// Measure only the operations whose names contain one of these texts; `cpu` is the comparison with Redis
+    /// Measure only the operations whose names contain one of these texts
     #[arg(long, value_name = "TEXT,...", value_delimiter = ',', value_parser = part_of_a_name)]
     rows: Vec<String>,
     /// Binary of the server and the command line, with the `etcd` feature [default: beside this program]
     #[arg(long, value_name = "PATH")]
     atomix: Option<PathBuf>,
-    /// Python interpreter, which needs the packages h11, httptools and redis
+    /// Python interpreter, which needs the packages h11 and httptools
     #[arg(long, value_name = "PATH", default_value = "python3")]
     python: PathBuf,
-    /// Binary of Redis
-    #[arg(long, value_name = "PATH", default_value = "redis-server")]
-    redis: PathBuf,
     /// Folder on a disk for the servers' temporary files
     #[arg(long, value_name = "FOLDER", default_value_os_t = std::env::temp_dir())]
     data: PathBuf,
 }
 
 fn part_of_a_name(text: &str) -> Result<String> {
-    let mut names = Vec::from_iter(ROWS.iter().map(|row| row.0).chain([CPU]));
+    let mut names = Vec::from_iter(ROWS.iter().map(|row| row.0));
     names.dedup();
     let text = text.trim().to_lowercase();
     ensure!(
@@ -76,31 +68,14 @@ impl Options {
     }
 }
 
-/// What `python/tools/width.py` reports for one [`Work`].
-#[derive(Deserialize)]
-struct PythonCalls {
-    /// The latency of each call, including the first.
-    millis: Vec<f64>,
-    /// The script's processor time for all calls.
-    cpu_micros: f64,
-}
-
 pub(crate) async fn run(options: &Options) -> Result<()> {
     let atomix =
         || -> Result<_> { Ok(System { has_http: true, ..System::atomix(options.atomix.as_ref())? }) };
-    let mut versions = vec![machine::describe()?, atomix()?.installed_version()?];
-    if options.selects(CPU) {
-        versions.push(cpu::versions(options).await?);
-    }
-    if ROWS.iter().any(|row| options.selects(row.0)) {
-        let plain = System { has_etcd: true, ..atomix()? };
-        let secure = System { kind: Kind::Secure, has_etcd: true, ..atomix()? };
-        let rows = Box::pin(measure_rows(&plain, &secure, options)).await?;
-        println!("\n{}\n{}", report::table(&rows), report::ratios(&rows));
-    }
-    if options.selects(CPU) {
-        println!("{}", Box::pin(cpu::compare(&atomix()?, options)).await?);
-    }
+    let versions = [machine::describe()?, atomix()?.installed_version()?];
+    let plain = System { has_etcd: true, ..atomix()? };
+    let secure = System { kind: Kind::Secure, has_etcd: true, ..atomix()? };
+    let rows = Box::pin(measure_rows(&plain, &secure, options)).await?;
+    println!("\n{}\n{}", report::table(&rows), report::ratios(&rows));
     println!("- {}", versions.join("\n- "));
     println!(
         "- Sequential calls for {:?} in each cell; TLS includes client certificates and ACL rules",
@@ -178,7 +153,8 @@ impl<'a> Target<'a> {
         let fixture = timeout(OPERATION_TIMEOUT, Fixture::new(&operator, work)).await.context("setup")??;
         let rust = rust::measure(&self.rust, work).await.context("Rust")?;
         let http = Box::pin(self.http.measure(work)).await.context("HTTP")?;
-        let python: Option<PythonCalls> = self.python.ask(work).await?;
+        // The script reports the latency of every call, including the first.
+        let python: Option<Vec<f64>> = self.python.ask(work).await?;
         let shell = Box::pin(self.shell.measure(work)).await.context("command line")?;
         let etcd = if self.http.is_secure {
             Box::pin(etcd::measure::<true>(&self.etcd, work)).await
@@ -190,7 +166,7 @@ impl<'a> Target<'a> {
         operator.delete_forced(&work.path).await?;
         operator.close().await?;
         self.cluster.check()?;
-        Ok([rust, http, python.map(|calls| median(&calls.millis[1..])), shell, etcd.context("etcd gateway")?])
+        Ok([rust, http, python.map(|millis| median(&millis[1..])), shell, etcd.context("etcd gateway")?])
     }
 }
 
