@@ -60,7 +60,11 @@ async fn print(mut next: impl AsyncFnMut() -> Result<String>) -> Result {
             () = lines.closed() => break Ok(()),
         };
         match line {
-            Ok(line) => _ = lines.send(line).await,
+            Ok(line) => {
+                // A long line waits for a shorter queue, so that a slow reader can't cost much memory.
+                _ = lines.reserve_many((line.len() >> 10).clamp(1, QUEUED_LINES)).await;
+                _ = lines.send(line).await;
+            }
             end => break end.map(drop),
         }
     };
