@@ -179,6 +179,9 @@ features! {
     TaskControl: "(0.2.0 task control)", V0_2_0, Registry;
     /// Shards are assigned by rules that bound piles, starvation and the damage of a crash loop.
     ShardBounds: "(0.2.0 shard bounds)", V0_2_0, Registry;
+    /// A message bus publishes a registration even if it is unchanged, so that its client can wait until the
+    /// other clients have it.
+    BusRepeats: "(0.2.0 bus repeats)", V0_2_0, Registry;
 }
 
 /// Returns the oldest release that supports every feature for which `is_on` returns `true`, or `None` if

@@ -90,6 +90,7 @@ impl Credentials {
             Some((_, key)) => builder.with_client_cert_resolver(key.clone()),
             None => builder.with_no_client_auth(),
         };
+        // Resumption would shorten a reconnect, but all servers would have to share and rotate a secret key.
         config.resumption = Resumption::disabled();
         config.enable_sni = false;
         config.alpn_protocols = vec![endpoint.protocol().into()];

@@ -10,8 +10,8 @@ use std::ops::Bound;
 
 use atomix_resource::parts::Watchers;
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, Hooks,
-    InstanceId, Participants, QueryContext, Resource, SessionId, Slice,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, Feature,
+    Hooks, InstanceId, Participants, QueryContext, Resource, SessionId, Slice,
 };
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -97,7 +97,13 @@ impl Apply<Show> for Bus {
         let is_short = size(&place) <= PLACE_BYTES;
         if is_short {
             let Caller { session, instance, .. } = cx.caller();
-            self.set(cx, (session, instance), Some(place));
+            let client = (session, instance);
+            if self.places.get(&client) == Some(&place) && cx.is_on(Feature::BusRepeats) {
+                // The caller waits for this command's events, and the earlier ones may still be undelivered.
+                self.watchers.tell(cx, [()], &BusEvent::Place(client, Some(place)));
+            } else {
+                self.set(cx, client, Some(place));
+            }
             cx.confirm_delivery();
         }
         is_short

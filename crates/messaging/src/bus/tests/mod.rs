@@ -81,6 +81,21 @@ async fn all_other_instances_will_be_notified_before_the_open_operation_complete
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_consumer_waits_for_the_others_even_if_its_name_is_already_registered() {
+    let world = World::new();
+    let watcher = world.loopback.session();
+    let watching = world.find(&watcher).await;
+    watching.open("watcher").await.unwrap();
+    let bus = world.open("one").await;
+    world.loopback.mute(watcher.id());
+    let _first = bus.consumer::<String, String>("greet");
+    let mut second = Box::pin(bus.consumer::<String, String>("greet"));
+    assert!(timeout(Duration::from_secs(1), &mut second).await.is_err(), "a live client does not know yet");
+    world.loopback.unmute(watcher.id());
+    second.await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn all_instances_have_been_notified_of_the_new_consumer_registration() {
     let world = World::new();
     let (one, two) = (world.open("one").await, world.open("two").await);

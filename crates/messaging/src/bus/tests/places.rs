@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use atomix_resource::{Consistency, Handle, Resource, Sharing};
+use atomix_resource::{Consistency, Feature, Handle, Registry, Resource, Sharing};
 use atomix_testkit::loopback::ready;
 use test_histories::{Client, State};
 
@@ -49,6 +49,18 @@ fn the_end_of_a_session_removes_more_places_than_fit_into_one_entry() {
 }
 
 #[test]
+fn the_log_of_0_1_6_has_no_event_for_an_unchanged_place() {
+    let loopback = Loopback::new(crate::register(Registry::new()).as_of(Feature::BusRepeats.name(), 0));
+    let mut client = Client::<Bus>::open(&loopback, &());
+    client.watch(Watch {});
+    let place = Place { address: "a:1".into(), identity: 1, names: ["n".into()].into() };
+    for events in [1, 0] {
+        assert!(client.run(Show { place: place.clone() }));
+        assert_eq!(client.events().len(), events);
+    }
+}
+
+#[test]
 fn the_places_are_those_of_their_model() {
     test_histories::check(
         BusOperations::LIST,
@@ -61,6 +73,7 @@ fn the_places_are_those_of_their_model() {
                 let client = &mut clients[step.index(3)];
                 let id = (client.session(), client.handle.instance());
                 let before = model.get(&id).cloned();
+                let mut is_shown = false;
                 match step.name {
                     "Show" => {
                         let fits = !step.one_in(8);
@@ -68,6 +81,7 @@ fn the_places_are_those_of_their_model() {
                         let place = Place { address: "a:1".into(), identity: step.below(2), names };
                         assert_eq!(client.run(Show { place: place.clone() }), fits);
                         model.extend(fits.then_some((id, place)));
+                        is_shown = fits;
                     }
                     "Leave" => assert_eq!(client.run(Leave {}), model.remove(&id).is_some()),
                     "Watch" => client.watch(Watch {}),
@@ -91,7 +105,7 @@ fn the_places_are_those_of_their_model() {
                     assert_eq!(state.participations(client.session()), usize::from(client.is_watching()));
                 }
                 for client in &clients {
-                    let is_told = after != before && client.is_watching();
+                    let is_told = (is_shown || after != before) && client.is_watching();
                     assert_eq!(
                         client.events(),
                         Vec::from_iter(is_told.then(|| BusEvent::Place(id, after.clone())))
