@@ -1,8 +1,8 @@
 """Times the operations of `cargo xtask bench width` through the synchronous client.
 
 The only argument is the address of a gateway. The script prints one line when it is ready. It then reads one
-operation per line, and responds with the latencies of its calls, or with `null` if the client doesn't have the
-operation. All lines are JSON.
+operation per line, and responds with the latencies of its calls, or with `null` if the client doesn't have
+the operation. All lines are JSON.
 """
 
 import json
