@@ -92,7 +92,7 @@ async fn a_consumer_waits_for_the_others_even_if_its_name_is_already_registered(
     let mut second = Box::pin(bus.consumer::<String, String>("greet"));
     assert!(timeout(Duration::from_secs(1), &mut second).await.is_err(), "a live client does not know yet");
     world.loopback.unmute(watcher.id());
-    second.await.unwrap();
+    drop(second.await.unwrap());
 }
 
 #[tokio::test(start_paused = true)]

@@ -51,7 +51,7 @@ fn the_end_of_a_session_removes_more_places_than_fit_into_one_entry() {
 #[test]
 fn the_log_of_0_1_6_has_no_event_for_an_unchanged_place() {
     let loopback = Loopback::new(crate::register(Registry::new()).as_of(Feature::BusRepeats.name(), 0));
-    let mut client = Client::<Bus>::open(&loopback, &());
+    let client = Client::<Bus>::open(&loopback, &());
     client.watch(Watch {});
     let place = Place { address: "a:1".into(), identity: 1, names: ["n".into()].into() };
     for events in [1, 0] {
