@@ -121,8 +121,8 @@ impl DistributedMessageBus {
     /// serve requests.
     ///
     /// `address` must be one that the other clients can reach. If its port is zero, the operating system
-    /// picks a free port. The call completes once all clients of the bus know the address, and returns the
-    /// actual address.
+    /// picks a free port. The call completes once all live clients of the bus know the address, and returns
+    /// the actual address. An unresponsive client delays the call by up to its session timeout.
     ///
     /// If another of this client's handles already opened the bus on the same address, this method returns
     /// immediately. If that handle used a different address, this handle gets its own listener.
@@ -231,8 +231,9 @@ impl DistributedMessageBus {
 
     /// Registers a consumer that receives the requests sent to `name`.
     ///
-    /// When the call completes, all clients of the bus know about the consumer. If several consumers have the
-    /// same name, the requests are divided among them.
+    /// When the call completes, all live clients of the bus know about the consumer. An unresponsive client
+    /// delays the call by up to its session timeout. If several consumers have the same name, the requests are
+    /// divided among them.
     ///
     /// # Errors
     /// - Fails with [`BusError::NotOpen`] if you haven't [opened](DistributedMessageBus::open) the bus.
