@@ -1,7 +1,7 @@
 //! Event streams that have a subscription of their own, because they start with a resource's existing data.
 //!
 //! A reader of such a stream must not miss an event, and the data may be much larger than a ring. The feed
-//! therefore appends an event only after the reader has taken the previous one.
+//! therefore appends a small batch of events only after the reader has taken the previous batch.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -9,16 +9,17 @@ use std::time::Duration;
 
 use axum::response::Response;
 use futures_util::stream::unfold;
-use futures_util::{Stream, StreamExt};
+use futures_util::{FutureExt, Stream, StreamExt};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::reader::CHUNK_BYTES;
 use super::ring::Ring;
 use super::{Content, Event, Feed, Resume, reader};
 use crate::callers::Caller;
 use crate::problem::{Code, Problem, Result};
 
-/// How long a reader may take for one event. After that, the stream ends, which frees the changes that its
+/// How long a reader may take for one batch. After that, the stream ends, which frees the changes that its
 /// subscription has buffered. This must be shorter than the time for which a ring keeps an event.
 const STALL: Duration = Duration::from_secs(30);
 
@@ -41,44 +42,63 @@ where
     let progress = Progress::new(None);
     let source = paced(subscribe.await?, progress.subscribe());
     let ring = Ring::new(caller.shared.events.clone(), RandomState::new().hash_one(()), Content::Changes);
-    let feed = Arc::new(Feed::start(ring, source, atomix));
+    let feed = Arc::new(Feed::start(ring.for_one_reader(progress.subscribe()), source, atomix));
     Ok(reader::respond(feed, resume.last.as_deref(), place, caller, Some(progress)))
 }
 
-/// Holds back each event of `source` until the reader has taken all earlier ones.
+/// Divides `source` into batches, and holds back each batch until the reader has taken all earlier events.
+///
+/// A batch contains the events that are ready, up to about one chunk of the response. It never waits for more.
 fn paced(
     source: impl Stream<Item = Result<Event>>,
     taken: watch::Receiver<Option<u64>>,
 ) -> impl Stream<Item = Result<Event>> {
-    unfold((Box::pin(source), taken, 0), |(mut source, mut taken, appended)| async move {
-        let has_stalled = timeout(STALL, taken.wait_for(|taken| *taken == Some(appended))).await.is_err();
-        let event = if has_stalled {
-            Err(Problem::new(Code::Unavailable, "you read the stream too slowly: reconnect to start over"))
-        } else {
+    let state = (Box::pin(source), taken, 0, 0);
+    unfold(state, |(mut source, mut taken, appended, mut bytes_left)| async move {
+        let event = if bytes_left > 0
+            && let Some(ready) = source.next().now_or_never()
+        {
+            ready?
+        } else if timeout(STALL, taken.wait_for(|taken| *taken == Some(appended))).await.is_ok() {
+            bytes_left = CHUNK_BYTES;
             source.next().await?
+        } else {
+            Err(Problem::new(Code::Unavailable, "you read the stream too slowly: reconnect to start over"))
         };
-        Some((event, (source, taken, appended + 1)))
+        let bytes_left = event.as_ref().map_or(0, |event| bytes_left.saturating_sub(event.data.len()));
+        Some((event, (source, taken, appended + 1, bytes_left)))
     })
 }
 
 #[cfg(test)]
 mod tests {
+    use std::iter::from_fn;
     use std::pin::pin;
 
-    use futures_util::FutureExt;
-    use futures_util::stream::repeat_with;
+    use futures_util::stream::{iter, pending, repeat_with};
 
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn events_wait_for_their_reader_until_it_stalls() {
+    async fn batches_wait_for_their_reader_until_it_stalls() {
         let progress = Progress::new(None);
-        let mut events = pin!(paced(repeat_with(|| Event::new("current", &1)), progress.subscribe()));
-        for position in 0..3 {
-            assert!(events.next().now_or_never().is_none());
+        let text = "x".repeat(CHUNK_BYTES / 4);
+        let mut events = pin!(paced(repeat_with(|| Event::new("current", &text)), progress.subscribe()));
+        assert!(events.next().now_or_never().is_none());
+        for position in [0, 4, 8] {
             progress.send_replace(Some(position));
-            assert!(matches!(events.next().await, Some(Ok(_))));
+            assert_eq!(from_fn(|| events.next().now_or_never()).count(), 4);
         }
+        progress.send_replace(Some(11));
+        assert!(matches!(events.next().await, Some(Err(problem)) if problem.code == Code::Unavailable));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reader_also_stalls_on_a_batch_that_isnt_full() {
+        let progress = Progress::new(Some(0));
+        let source = iter([Event::new("current", &1)]).chain(pending());
+        let mut events = pin!(paced(source, progress.subscribe()));
+        assert!(matches!(events.next().await, Some(Ok(_))));
         assert!(matches!(events.next().await, Some(Err(problem)) if problem.code == Code::Unavailable));
     }
 }

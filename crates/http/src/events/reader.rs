@@ -20,7 +20,7 @@ use crate::problem::Problem;
 
 /// The maximum number of bytes that a reader copies from the ring at a time. Readers don't hold references to
 /// events, so a stalled reader can't keep a large event in memory.
-const CHUNK_BYTES: usize = 8 << 10;
+pub(super) const CHUNK_BYTES: usize = 8 << 10;
 /// The first line of every stream, which tells browsers how many milliseconds to wait before reconnecting.
 const RETRY: &str = "retry: 1000\n";
 const HEADERS: [(HeaderName, &str); 2] = [
@@ -208,6 +208,18 @@ mod tests {
         push(&mut ring, "next");
         assert!(slow.read(&ring).is_err());
         assert!(fast.read(&ring).unwrap().ends_with(b"id: 7-2\n\n"));
+    }
+
+    #[test]
+    fn a_private_ring_keeps_exactly_the_unread_events_however_small_the_budget() {
+        let progress = Progress::new(Some(0));
+        let mut ring = ring(1, Content::Changes).for_one_reader(progress.subscribe());
+        let kept = |ring: &Ring| Vec::from_iter((0..ring.next()).filter(|at| ring.get(*at).is_some()));
+        (0..3).for_each(|_| push(&mut ring, "an event"));
+        assert_eq!(kept(&ring), [0, 1, 2]);
+        progress.send_replace(Some(2));
+        push(&mut ring, "an event");
+        assert_eq!(kept(&ring), [2, 3]);
     }
 
     #[test]

@@ -87,14 +87,32 @@ pub(super) struct Ring {
     /// The data of the `end` event, which is set when the subscription ends.
     end: Option<String>,
     changed: watch::Sender<()>,
+    /// The position up to which the only reader of a private ring has taken the events.
+    taken: Option<watch::Receiver<Option<u64>>>,
 }
 
 impl Ring {
     pub(super) fn new(budget: Arc<Budget>, feed: u64, content: Content) -> Self {
         budget.rings.fetch_add(1, Ordering::Relaxed);
-        let changed = watch::Sender::new(());
-        let events = VecDeque::new();
-        Ring { budget, feed, content, first: 0, events, bytes: 0, is_suspended: false, end: None, changed }
+        Ring {
+            budget,
+            feed,
+            content,
+            first: 0,
+            events: VecDeque::new(),
+            bytes: 0,
+            is_suspended: false,
+            end: None,
+            changed: watch::Sender::new(()),
+            taken: None,
+        }
+    }
+
+    /// Makes the ring keep the events that its only reader hasn't taken yet, regardless of the memory budget.
+    /// The source must limit those by waiting for the reader.
+    pub(super) fn for_one_reader(mut self, taken: watch::Receiver<Option<u64>>) -> Self {
+        self.taken = Some(taken);
+        self
     }
 
     pub(super) fn push(&mut self, event: &Event) {
@@ -107,8 +125,13 @@ impl Ring {
     }
 
     /// Drops the oldest events until the ring is within its share of the memory budget. The newest event is
-    /// always kept, so that even a very large one can be delivered.
+    /// always kept, so that even a very large one can be delivered. A private ring instead drops the events
+    /// that its reader has taken.
     fn trim(&mut self) {
+        if let Some(taken) = self.taken.as_ref().map(|taken| taken.borrow().unwrap_or(0)) {
+            (self.first..taken).for_each(|_| self.drop_oldest());
+            return;
+        }
         while self.events.len() > 1 && self.bytes > self.budget.allowance() {
             self.drop_oldest();
         }
