@@ -55,8 +55,9 @@ pub struct Limits {
     /// The maximum size of the events that all streams together buffer for slow readers, in bytes. Defaults
     /// to 32 MiB.
     ///
-    /// The newest event of each subscription is kept even if that exceeds the limit. At twice the limit, the
-    /// gateway rejects new subscriptions.
+    /// The newest event of each subscription is kept even if that exceeds the limit, and a stream with
+    /// `sync=true` keeps up to 8 KiB of earlier unread events too. At twice the limit, the gateway rejects new
+    /// subscriptions.
     pub event_bytes: usize,
 }
 

@@ -22,6 +22,8 @@ use crate::problem::{Code, Problem, Result};
 /// How long a reader may take for one batch. After that, the stream ends, which frees the changes that its
 /// subscription has buffered. This must be shorter than the time for which a ring keeps an event.
 const STALL: Duration = Duration::from_secs(30);
+/// About how many bytes an event needs in addition to its data, for its name, its ID and its place in the ring.
+const FRAMING_BYTES: usize = 100;
 
 /// Reports the position up to which a reader has taken the events, or `None` before it starts reading.
 pub(super) type Progress = watch::Sender<Option<u64>>;
@@ -42,7 +44,7 @@ where
     let progress = Progress::new(None);
     let source = paced(subscribe.await?, progress.subscribe());
     let ring = Ring::new(caller.shared.events.clone(), RandomState::new().hash_one(()), Content::Changes);
-    let feed = Arc::new(Feed::start(ring.for_one_reader(progress.subscribe()), source, atomix));
+    let feed = Arc::new(Feed::start(ring.for_one_reader(), source, atomix));
     Ok(reader::respond(feed, resume.last.as_deref(), place, caller, Some(progress)))
 }
 
@@ -65,7 +67,8 @@ fn paced(
         } else {
             Err(Problem::new(Code::Unavailable, "you read the stream too slowly: reconnect to start over"))
         };
-        let bytes_left = event.as_ref().map_or(0, |event| bytes_left.saturating_sub(event.data.len()));
+        let bytes = event.as_ref().map_or(0, |event| event.data.len() + FRAMING_BYTES);
+        let bytes_left = bytes_left.saturating_sub(bytes);
         Some((event, (source, taken, appended + 1, bytes_left)))
     })
 }
@@ -91,6 +94,15 @@ mod tests {
         }
         progress.send_replace(Some(11));
         assert!(matches!(events.next().await, Some(Err(problem)) if problem.code == Code::Unavailable));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_of_tiny_events_fits_into_one_chunk() {
+        let progress = Progress::new(Some(0));
+        let mut events = pin!(paced(repeat_with(|| Event::new("current", &1)), progress.subscribe()));
+        let batch = from_fn(|| events.next().now_or_never()).count();
+        let longest = "event: current\ndata: 1\nid: ffffffffffffffff-1000000\n\n";
+        assert!((2..=CHUNK_BYTES / longest.len()).contains(&batch), "{batch}");
     }
 
     #[tokio::test(start_paused = true)]

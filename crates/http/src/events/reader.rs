@@ -103,6 +103,7 @@ impl Reader {
             self.changes.mark_unchanged();
             let read = self.cursor.read(&self.feed.ring.lock());
             if let Some(progress) = &self.progress {
+                self.feed.ring.lock().drop_before(self.cursor.position);
                 progress.send_replace(Some(self.cursor.position));
             }
             match read {
@@ -212,12 +213,11 @@ mod tests {
 
     #[test]
     fn a_private_ring_keeps_exactly_the_unread_events_however_small_the_budget() {
-        let progress = Progress::new(Some(0));
-        let mut ring = ring(1, Content::Changes).for_one_reader(progress.subscribe());
+        let mut ring = ring(1, Content::Changes).for_one_reader();
         let kept = |ring: &Ring| Vec::from_iter((0..ring.next()).filter(|at| ring.get(*at).is_some()));
         (0..3).for_each(|_| push(&mut ring, "an event"));
         assert_eq!(kept(&ring), [0, 1, 2]);
-        progress.send_replace(Some(2));
+        ring.drop_before(2);
         push(&mut ring, "an event");
         assert_eq!(kept(&ring), [2, 3]);
     }

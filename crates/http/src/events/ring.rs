@@ -50,7 +50,8 @@ impl Budget {
     }
 
     /// Rejects a new subscription if the ring buffers together use more than twice the memory budget. They
-    /// can exceed the budget because each one keeps its newest event regardless of size.
+    /// can exceed the budget because each one keeps its newest event regardless of size, and a private
+    /// one keeps its unread batch.
     pub(super) fn admit_feed(&self) -> Result<()> {
         if self.bytes.load(Ordering::Relaxed) / 2 <= self.max_bytes {
             return Ok(());
@@ -87,8 +88,8 @@ pub(super) struct Ring {
     /// The data of the `end` event, which is set when the subscription ends.
     end: Option<String>,
     changed: watch::Sender<()>,
-    /// The position up to which the only reader of a private ring has taken the events.
-    taken: Option<watch::Receiver<Option<u64>>>,
+    /// Whether the ring has only one reader, which drops the events itself.
+    is_private: bool,
 }
 
 impl Ring {
@@ -104,15 +105,19 @@ impl Ring {
             is_suspended: false,
             end: None,
             changed: watch::Sender::new(()),
-            taken: None,
+            is_private: false,
         }
     }
 
-    /// Makes the ring keep the events that its only reader hasn't taken yet, regardless of the memory budget.
-    /// The source must limit those by waiting for the reader.
-    pub(super) fn for_one_reader(mut self, taken: watch::Receiver<Option<u64>>) -> Self {
-        self.taken = Some(taken);
+    /// Makes the ring keep its events regardless of the memory budget, until its only reader drops them. The
+    /// source must limit the unread events by waiting for the reader.
+    pub(super) fn for_one_reader(mut self) -> Self {
+        self.is_private = true;
         self
+    }
+
+    pub(super) fn drop_before(&mut self, position: u64) {
+        (self.first..position).for_each(|_| self.drop_oldest());
     }
 
     pub(super) fn push(&mut self, event: &Event) {
@@ -125,14 +130,9 @@ impl Ring {
     }
 
     /// Drops the oldest events until the ring is within its share of the memory budget. The newest event is
-    /// always kept, so that even a very large one can be delivered. A private ring instead drops the events
-    /// that its reader has taken.
+    /// always kept, so that even a very large one can be delivered.
     fn trim(&mut self) {
-        if let Some(taken) = self.taken.as_ref().map(|taken| taken.borrow().unwrap_or(0)) {
-            (self.first..taken).for_each(|_| self.drop_oldest());
-            return;
-        }
-        while self.events.len() > 1 && self.bytes > self.budget.allowance() {
+        while !self.is_private && self.events.len() > 1 && self.bytes > self.budget.allowance() {
             self.drop_oldest();
         }
     }
