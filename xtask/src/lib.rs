@@ -97,10 +97,11 @@ enum Task {
     },
     /// Measure an optimised build, mostly with real server processes
     Bench {
-        /// Cargo's profile; published figures use `dist`, and `release` builds in about half the time
+        /// Cargo's profile; packages use `dist`, and `release` builds in about half the time
         #[arg(long, default_value = "dist", value_parser = ["dist", "release"])]
         profile: String,
-        /// Also build the server of this commit with the same settings, and measure both (only for peers)
+        /// Also build the server of this commit with the same settings, and measure both with this checkout's
+        /// client (only for peers)
         #[arg(long, value_name = "COMMIT")]
         baseline: Option<String>,
         benchmark: bench::Benchmark,

@@ -38,7 +38,8 @@ struct Arguments {
     /// The last release's build of this program, which `cargo xtask` passes with `--check`
     #[arg(long, hide = true)]
     baseline: Option<PathBuf>,
-    /// Count this binary `atomix` as the server, for example that of an earlier version
+    /// Count this binary `atomix` as the server, for example that of an earlier version. For comparable
+    /// counts, build it with the `dist` profile and CARGO_PROFILE_DIST_LTO=thin
     #[arg(long, value_name = "PATH")]
     atomix: Option<PathBuf>,
     /// Folder that gets the profiles of the last round, for `callgrind_annotate`

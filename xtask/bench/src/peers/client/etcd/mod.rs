@@ -1,4 +1,4 @@
-//! The benchmark client for etcd, which speaks gRPC over HTTP/2.
+//! The benchmark client for etcd, which speaks gRPC over HTTP/2. It never compacts etcd's history.
 
 mod holder;
 mod messages;
