@@ -69,6 +69,8 @@ impl World {
         let ahead = self.clients.iter().filter(|client| client.is_ahead()).count();
         self.coverage.count(Situation::ClientOutlivedRestore, ahead as u64);
         self.start_everywhere(&mut random);
+        // Nobody can tell a client that its session has ended until a leader has replayed the log.
+        self.expect_leader("after the restore")?;
         let ahead = |world: &World| world.clients.iter().position(Client::is_ahead).map(Actor::Client);
         self.expect_none(
             Invariant::RestoreSafety,

@@ -70,7 +70,6 @@ impl World {
             self.scan(self.settings.clients + 1)?;
             if let Some(copy) = copy {
                 self.put_back(copy)?;
-                self.expect_leader("after the restore")?;
                 self.expect_progress(self.settings.clients + 1)?;
                 self.scan(self.settings.clients + 1)?;
             }
