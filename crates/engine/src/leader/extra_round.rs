@@ -2,6 +2,9 @@
 //!
 //! Clients don't know the heartbeat interval. If a long interval delayed their confirmations, they would
 //! mistake a healthy leader for a frozen one, and their sessions' validity could run out.
+//!
+//! A session's first keep-alive doesn't wait at all, because the client can't use a lock until that keep-alive is
+//! confirmed. This costs one round per session.
 
 use core::time::Duration;
 
@@ -12,8 +15,10 @@ use crate::node::Node;
 
 /// The longest time that a keep-alive waits for a round to start. This is half of the client's shortest
 /// response timeout, which leaves the other half for the network. It is longer than the default heartbeat
-/// interval, so a cluster with the default settings never needs an extra round.
+/// interval, so with the default settings, only new sessions need an extra round.
 const MAX_WAIT: Duration = Duration::from_millis(100);
+/// The number of a session's first keep-alive.
+const FIRST_CONTACT: u64 = 1;
 
 /// A scheduled round, which all keep-alives that arrive before it starts will share.
 #[derive(Clone, Copy, Debug)]
@@ -25,9 +30,12 @@ pub(super) struct ExtraRound {
 
 impl Leader {
     /// Schedules a round for a keep-alive that just arrived, unless the next heartbeat is due soon enough.
-    pub(super) fn schedule_extra_round(&mut self, node: &Node) {
+    pub(super) fn schedule_extra_round(&mut self, node: &Node, contact: u64) {
         let Some(raft) = &node.raft else { return };
-        let at = self.next_extra_round().unwrap_or(node.now + MAX_WAIT);
+        let at = match contact {
+            FIRST_CONTACT => node.now,
+            _ => self.next_extra_round().unwrap_or(node.now + MAX_WAIT),
+        };
         // A leader's only Raft timer is the one for its next heartbeat.
         if raft.next_deadline().is_some_and(|heartbeat| heartbeat > at) {
             self.extra_round = Some(ExtraRound { at, after: raft.round() });

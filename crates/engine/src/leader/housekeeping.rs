@@ -26,7 +26,7 @@ impl Leader {
         // unacknowledged events that writers are waiting for.
         self.acknowledge(node, session, alive.acknowledged_event, Some(alive.lowest_unanswered));
         self.record_contact(node, session, Some(alive.contact));
-        self.schedule_extra_round(node);
+        self.schedule_extra_round(node, alive.contact);
     }
 
     /// Records that the leader heard from a session's client. For a keep-alive, `contact` is the number that

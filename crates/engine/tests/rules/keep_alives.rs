@@ -107,3 +107,17 @@ fn s6_keep_alives_share_rounds_and_need_no_extra_ones_at_the_default_interval() 
     let shared = rounds(heartbeat::<1_000>, 20);
     assert!(shared <= 3 + 30, "{shared} rounds are more than the heartbeats plus one every 100 ms");
 }
+
+#[test]
+fn s6_a_new_session_becomes_valid_without_waiting_for_a_heartbeat() {
+    for servers in [1, 3] {
+        let (mut world, _) = formed(servers, |_| ());
+        // The sessions open at different points of the heartbeat interval.
+        for _ in 0..10 {
+            world.run(Duration::from_millis(7));
+            let client = connect(&mut world, Duration::from_secs(5));
+            world.run(Duration::from_millis(10));
+            assert!(world.clients[client].core.valid_until() > world.now, "with {servers} servers");
+        }
+    }
+}
