@@ -64,20 +64,14 @@ impl Leader {
     /// tries again one heartbeat interval later.
     pub(crate) fn lead(&mut self, node: &mut Node) {
         self.begin_extra_round(node);
-        let Some(state) = node.has_state() else {
-            // Keep the clock for session timeouts running during a state machine call. The leader still hears
-            // from clients during a call, so the call must not be mistaken for a stall of the whole process.
-            if node.is_established() {
-                self.liveness.read_clock(node.now);
-            }
-            return;
-        };
+        // Clients can't keep their sessions alive until this term's no-op entry is applied, which can take a
+        // long time on slow disks or with a long log, so that time doesn't count against them. This also reads
+        // the clock during a state machine call, which must not be mistaken for a stall of the whole process.
+        self.liveness.set_paused(node.now, !node.is_established());
+        let Some(state) = node.has_state() else { return };
         self.announce(node);
         self.log_queued(node, state);
         self.push_unsent(node, state);
-        // Clients can't keep their sessions alive until this term's no-op entry is applied, which can take a
-        // long time on slow disks. Don't read the clock for session timeouts until then, so that the wait is
-        // treated as a stall and isn't counted against the sessions.
         if node.is_established() {
             self.housekeeping.silent.extend(self.liveness.due(node.now));
         }

@@ -172,6 +172,7 @@ impl Leader {
         // A new leader doesn't know when each client was last heard from, so every session gets a full
         // timeout.
         liveness.elected(node.now, &mut node.table.get(state).sessions());
+        liveness.set_paused(node.now, true);
         let outbox = Backlog { events: node.options.outbox_events, bytes: node.options.outbox_bytes };
         let mut leader = Leader {
             term,

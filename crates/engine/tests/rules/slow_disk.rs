@@ -62,6 +62,28 @@ fn d6_on_slow_disks_clients_write_and_keep_their_sessions_even_if_the_leader_die
 }
 
 #[test]
+fn s7_a_session_gets_a_full_timeout_after_a_slow_new_leader_starts_to_serve() {
+    // The client's attempts to reconnect fall on different moments of the new leader's first write.
+    for delay in (0..6).map(|step| Duration::from_millis(37 * step)) {
+        let (mut world, leader, _) = formed();
+        let [alive, dead] =
+            [(); 2].map(|()| world.client_with(|_, options| options.session_timeout = 2 * SECOND));
+        let session = world.session(alive);
+        world.session(dead);
+        world.servers.iter_mut().for_each(|server| server.sync = 3 * SECOND);
+        assert_eq!(world.write(alive, "a"), "1");
+        world.run(delay);
+        world.crash(leader);
+        world.cut_off(dead);
+        assert_eq!(world.write(alive, "b"), "2", "{delay:?}");
+        world.run(10 * SECOND);
+        assert_eq!(world.session(alive), session);
+        let successor = world.leader().expect("a leader has served the write");
+        assert_eq!(world.engine(successor).stats().sessions_expired, 1, "{delay:?}");
+    }
+}
+
+#[test]
 fn d8_a_disk_that_hangs_in_an_idle_cluster_is_reported_once_and_so_is_its_recovery() {
     let (mut world, leader, follower) = formed();
     let last = world.status(leader).last_index;

@@ -70,6 +70,8 @@ pub struct Liveness {
 struct StallFreeClock {
     last: LocalTime,
     stalled: Duration,
+    /// Whether all time currently counts as a stall.
+    is_paused: bool,
 }
 
 #[derive(Debug)]
@@ -157,7 +159,8 @@ impl SessionContacts {
 impl StallFreeClock {
     fn read(&mut self, now: LocalTime, heartbeat: Duration) -> LocalTime {
         // The leader reads the clock at every heartbeat, so any longer gap means that the process stalled.
-        self.stalled += now.since(self.last).saturating_sub(heartbeat);
+        let counted = if self.is_paused { Duration::ZERO } else { heartbeat };
+        self.stalled += now.since(self.last).saturating_sub(counted);
         self.last = self.last.max(now);
         LocalTime::ZERO + self.last.since(LocalTime::ZERO).saturating_sub(self.stalled)
     }
@@ -186,9 +189,18 @@ impl Liveness {
     pub fn elected(&mut self, now: LocalTime, sessions: &mut dyn Iterator<Item = (SessionId, Duration)>) {
         self.deposed();
         self.extended_at = now;
-        self.clock = Some(StallFreeClock { last: now, stalled: Duration::ZERO });
+        self.clock = Some(StallFreeClock { last: now, stalled: Duration::ZERO, is_paused: false });
         for (session, timeout) in sessions {
             self.opened(now, session, timeout);
+        }
+    }
+
+    /// Pauses or resumes all session timeouts. The leader must pause them while it can't accept contacts.
+    #[doc(hidden)]
+    pub fn set_paused(&mut self, now: LocalTime, is_paused: bool) {
+        if let Some(clock) = &mut self.clock {
+            clock.read(now, self.heartbeat);
+            clock.is_paused = is_paused;
         }
     }
 
