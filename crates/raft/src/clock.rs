@@ -4,6 +4,9 @@
 //! Otherwise, timers would fire early. A new leader therefore continues only from the clock of the term that
 //! wrote its last entry. The clock of another term may be far ahead, because a frozen or isolated leader
 //! keeps counting, whereas cluster time pauses until a successor is elected.
+//!
+//! The successor's clock only starts once it has applied its no-op. It can't serve clients before then, so they
+//! couldn't renew anything that was about to expire.
 
 use atomix_protocol::{ClusterTime, LocalTime, Term};
 
@@ -14,8 +17,9 @@ use crate::log::Log;
 pub(crate) struct Clock {
     /// A leader's term, and the latest known reading of that leader's clock.
     heard: (Term, ClusterTime),
-    /// The local time and the cluster time when this server was elected. Set only on a leader.
-    anchor: Option<(LocalTime, ClusterTime)>,
+    /// The local time when this leader started its clock, if it has, and the cluster time when it was elected.
+    /// Set only on a leader.
+    anchor: Option<(Option<LocalTime>, ClusterTime)>,
 }
 
 impl Clock {
@@ -26,9 +30,16 @@ impl Clock {
         }
     }
 
-    /// Starts the clock on a new leader. Must be called before the leader appends its no-op.
-    pub(crate) fn lead(&mut self, log: &Log, now: LocalTime) {
-        self.anchor = Some((now, self.stopped(log)));
+    /// Sets the clock on a new leader. Must be called before the leader appends its no-op.
+    pub(crate) fn lead(&mut self, log: &Log) {
+        self.anchor = Some((None, self.stopped(log)));
+    }
+
+    /// Starts a leader's clock, unless it is already running.
+    pub(crate) fn start(&mut self, now: LocalTime) {
+        if let Some((since, _)) = &mut self.anchor {
+            since.get_or_insert(now);
+        }
     }
 
     /// Stops the clock when this leader steps down. The clock's final value remains in use only as long as
@@ -41,7 +52,8 @@ impl Clock {
     /// Returns the current cluster time, which advances by itself only on a leader.
     pub(crate) fn now(&self, log: &Log, now: LocalTime) -> ClusterTime {
         match self.anchor {
-            Some((since, start)) => {
+            Some((None, start)) => start,
+            Some((Some(since), start)) => {
                 let passed = u64::try_from(now.since(since).as_millis()).unwrap_or(u64::MAX);
                 ClusterTime(start.0.saturating_add(passed))
             }
@@ -84,14 +96,18 @@ mod tests {
         clock.hear(&log, Term(1), ClusterTime(500));
         clock.hear(&log, Term(1), ClusterTime(400));
         assert_eq!(clock.now(&log, LocalTime::from_millis(9_000)), ClusterTime(500));
-        clock.lead(&log, LocalTime::from_millis(9_000));
+        clock.lead(&log);
         append(&mut log, 2, 500);
+        assert_eq!(clock.now(&log, LocalTime::from_millis(9_000)), ClusterTime(500));
+        clock.start(LocalTime::from_millis(9_000));
+        clock.start(LocalTime::from_millis(9_100));
         assert_eq!(clock.now(&log, LocalTime::from_millis(9_250)), ClusterTime(750));
         assert_eq!(clock.now(&log, LocalTime::from_millis(8_000)), ClusterTime(500));
         clock.follow(&log, LocalTime::from_millis(9_300));
         assert_eq!(clock.now(&log, LocalTime::from_millis(20_000)), ClusterTime(800));
         append(&mut log, 3, u64::MAX);
-        clock.lead(&log, LocalTime::ZERO);
+        clock.lead(&log);
+        clock.start(LocalTime::ZERO);
         assert_eq!(clock.now(&log, LocalTime::from_millis(5)), ClusterTime(u64::MAX));
     }
 

@@ -119,6 +119,9 @@ impl Raft {
     /// Finishes a batch of inputs and returns all outputs in order, including the messages and the disk write
     /// for any new entries.
     pub fn drain(&mut self, now: LocalTime) -> Vec<Output> {
+        if self.is_established() {
+            self.server.clock.start(now);
+        }
         if let Some(mut leader) = self.leader_context(now) {
             leader.begin_read_round();
             // Send the entries before writing them locally, so that the leader and its followers write in

@@ -83,6 +83,19 @@ fn s7_a_session_gets_a_full_timeout_after_a_slow_new_leader_starts_to_serve() {
     }
 }
 
+/// HTTP sessions, etcd leases and visibility timeouts all end with such a timer.
+#[test]
+fn t1_a_timer_does_not_run_while_a_slow_new_leader_is_unable_to_serve() {
+    let (mut world, leader, follower) = formed();
+    let client = world.client(None);
+    assert_eq!(world.write(client, "timer 2500"), "1");
+    world.servers.iter_mut().for_each(|server| server.sync = 3 * SECOND);
+    world.crash(leader);
+    world.write(client, "renewal");
+    world.run(10 * SECOND);
+    assert_eq!(world.lines(follower), "timer 2500,renewal,fired");
+}
+
 #[test]
 fn d8_a_disk_that_hangs_in_an_idle_cluster_is_reported_once_and_so_is_its_recovery() {
     let (mut world, leader, follower) = formed();

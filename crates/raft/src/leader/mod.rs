@@ -85,7 +85,7 @@ impl Leader {
     /// T1).
     pub(crate) fn new(server: &mut Server, now: LocalTime, predecessor: Option<ServerId>) -> Self {
         let last = server.log.last().index;
-        server.clock.lead(&server.log, now);
+        server.clock.lead(&server.log);
         let followers =
             quorum::log_holders(server.log.configuration()).into_iter().filter(|id| *id != server.id);
         let progress = followers.map(|id| (id, Progress::new(last, now))).collect();

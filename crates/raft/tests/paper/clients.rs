@@ -87,6 +87,12 @@ fn t1_a_new_leader_starts_from_the_latest_time_it_knows() {
     let reply = RequestVoteReply { term: Term(2), asked: Term(2), granted: true };
     machine.hear(2, PeerMessage::RequestVoteReply(reply));
     assert_eq!(machine.raft.entry(Index(3)).unwrap().time, ClusterTime(1_000));
+    // The time stands still until the leader has applied its no-op.
+    machine.pass(30);
+    assert_eq!(machine.raft.cluster_time(machine.now), ClusterTime(1_000));
+    machine.persist();
+    machine.hear(2, durable(2, 1, 3));
+    machine.drain();
     machine.pass(40);
     propose(&mut machine).unwrap();
     assert_eq!(machine.raft.entry(Index(4)).unwrap().time, ClusterTime(1_040));
