@@ -3,7 +3,7 @@
 //! From one entry to the next, cluster time never decreases, and never advances faster than a leader's clock.
 //! Otherwise, timers would fire early. A new leader therefore continues only from the clock of the term that
 //! wrote its last entry. The clock of another term may be far ahead, because a frozen or isolated leader
-//! keeps counting, whereas cluster time pauses until a successor is elected.
+//! keeps counting, whereas cluster time pauses until a successor takes over.
 //!
 //! The successor's clock only starts once it has applied its no-op. It can't serve clients before then, so they
 //! couldn't renew anything that was about to expire.

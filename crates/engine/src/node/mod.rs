@@ -321,9 +321,13 @@ impl Node {
             return true;
         }
         let Some(raft) = &self.raft else { return false };
-        // Until the leader commits an entry from its own term, its commit index may be too low.
-        let has_applied_in_term = raft.entry_term(raft.applied_index()) == Some(raft.term());
-        has_applied_in_term && raft.is_fresh(self.now, self.options.raft.election_timeout.0)
+        self.has_applied_in_term() && raft.is_fresh(self.now, self.options.raft.election_timeout.0)
+    }
+
+    /// Returns whether this server has applied an entry from the current term. Until the leader commits one, the
+    /// commit index that it reports may be too low.
+    pub(crate) fn has_applied_in_term(&self) -> bool {
+        self.raft.as_ref().is_some_and(|raft| raft.entry_term(raft.applied_index()) == Some(raft.term()))
     }
 
     /// Returns whether this server can elect itself without any other vote.

@@ -249,7 +249,8 @@ fn is_fresh(node: &Node) -> bool {
     };
     // A follower learns the cluster time from heartbeats, so it underestimates the age of the logged time by
     // however long ago the last heartbeat arrived.
-    raft.is_fresh(node.now, left.min(node.options.raft.heartbeat * FRESH_HEARTBEATS))
+    let max_age = left.min(node.options.raft.heartbeat * FRESH_HEARTBEATS);
+    node.has_applied_in_term() && raft.is_fresh(node.now, max_age)
 }
 
 fn redirect(node: &mut Node, link: LinkId, ticket: u64) {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use atomix_protocol::client::Consistency;
+use atomix_raft::Role;
 
 use crate::support::world::{World, words};
 
@@ -76,4 +77,26 @@ fn q4_a_follower_that_hears_no_leader_redirects() {
     let before = world.status(follower).counters.queries_answered;
     assert_eq!(world.read(client, Consistency::Causal), "a");
     assert_eq!(world.status(follower).counters.queries_answered, before);
+}
+
+#[test]
+fn q4_a_follower_redirects_until_its_new_leader_has_committed_an_entry() {
+    let mut world = World::formed(3);
+    let leader = world.leader().expect("one");
+    let survivors = [1, 2].map(|step| (leader + step) % 3);
+    let clients = survivors.map(|server| world.client(Some(server)));
+    for client in clients {
+        world.write(client, "a");
+        world.read(client, Consistency::Causal);
+    }
+    world.servers.iter_mut().for_each(|server| server.sync = Duration::from_secs(3));
+    world.crash(leader);
+    let leads =
+        |world: &World, server| world.engine(server).raft().is_some_and(|raft| raft.role() == Role::Leader);
+    world.until("an election", |world| survivors.iter().any(|server| leads(world, *server)));
+    world.run(Duration::from_millis(1_500));
+    let place = usize::from(leads(&world, survivors[0]));
+    let before = world.status(survivors[place]).counters.queries_answered;
+    assert_eq!(world.read(clients[place], Consistency::Causal), "a,a");
+    assert_eq!(world.status(survivors[place]).counters.queries_answered, before);
 }

@@ -237,7 +237,7 @@ impl Forecast {
         self.notes.insert(key, note);
     }
 
-    /// Returns a time that the cluster has reached by `now`, unless it was without a leader in the meantime.
+    /// Returns a time that the cluster has reached by `now`, unless a leader change paused its clock.
     fn time(&self, now: LocalTime) -> ClusterTime {
         self.clock.map_or(ClusterTime::ZERO, |(time, at)| {
             ClusterTime(time.0.saturating_add(now.since(at).as_millis().try_into().unwrap_or(u64::MAX)))
