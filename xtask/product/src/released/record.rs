@@ -15,7 +15,6 @@ use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 use super::binaries::Binaries;
 use super::data::{self, Case};
 use super::kind::Kind;
-use super::old;
 use super::release::{self, Release};
 use super::script::{Finished, Shell};
 use super::servers::Servers;
@@ -46,7 +45,7 @@ pub(super) async fn run(revision: &str) -> Result<End> {
     let binaries = Binaries::build(&release)?;
     let shell = Shell::new(server::build()?).with_programs(&binaries);
     let mut servers = Servers::configured(&release, &shell.binary, &release.addresses).await?;
-    let filled = record_data(&release, &earlier, &shell, &mut servers).await;
+    let filled = record_data(&release, &shell, &mut servers).await;
     server::stop(servers.cluster, filled).await?;
     let (opened, restored) = tokio::try_join!(
         data::transcript(&release, &shell, Case::FirstStart),
@@ -92,27 +91,11 @@ fn create(folder: &Path, commit: &str, earlier: &[Release]) -> Result<Release> {
 }
 
 /// Writes the archive and the backup. The state is written twice: into a snapshot, and into the log after it.
-async fn record_data(
-    release: &Release,
-    earlier: &[Release],
-    shell: &Shell,
-    servers: &mut Servers,
-) -> Result<()> {
+async fn record_data(release: &Release, shell: &Shell, servers: &mut Servers) -> Result<()> {
     let own_data = tempfile::tempdir()?;
-    let mut clients = Vec::new();
-    let recipe = release.text(FILL)?;
-    for release in earlier {
-        let variable = format!("BINARY_{}", release.name);
-        // Each build takes minutes.
-        if recipe.contains(&variable) {
-            old::fetch(release).context(&release.name)?;
-            clients.push((variable, old::build(release)?));
-        }
-    }
     let fill = async |servers: &Servers, half: &str| -> Result<Finished> {
         let script = shell.script(release, FILL)?.against(servers).with("HALF", half);
         let script = script.with("OWN_DATA", own_data.path()).with("SPARE_ADDRESS", &free_addresses(1)?[0]);
-        let script = clients.iter().fold(script, |script, (variable, binary)| script.with(variable, binary));
         script.run().await.context(half)
     };
     servers.start_all().await?;

@@ -1,5 +1,5 @@
 # Has written this release's data. `cargo xtask released record` runs it twice: with HALF=early before a snapshot, and with HALF=late
-# into the log after it. BINARY_<release> is the binary of an earlier release, and SPARE_ADDRESS is free for a further server.
+# into the log after it. SPARE_ADDRESS is free for a further server.
 . "$RELEASE/requests.sh"
 at=/$HALF century=36500d
 
@@ -58,9 +58,9 @@ collections() {
     for i in one two three; do atomix queue push $at/items $i; done; atomix queue pop $at/items
     atomix ids next $at/ids >>"$RELEASE/ids"
     UNDER=$at compat-calls write-stored
-    # A client of the first release creates the kinds of that release.
-    "$BINARY_277bec3" map put $at/legacy-map a b --timeout 60s
-    "$BINARY_277bec3" lock run $at/legacy-lock --timeout 60s -- true
+    # Only an import can still create the first release's type of map.
+    echo '{"type":"legacy-map","path":"'$at'/legacy-map","key":{"$encoded":"AWE="},"value":{"$encoded":"AWI="}}' >legacy.jsonl
+    atomix import legacy.jsonl 2>/dev/null
 }
 
 coordination() {
@@ -92,7 +92,7 @@ tasks() {
     until_it_prints tasks work $at/once --stop-timeout 100ms -- sh -c 'echo; sleep 600'
     for task in outdated latest; do atomix tasks submit $at/once $task --key report --rerun 2>/dev/null; done
 
-    # In 0.1.6, a rerun keeps the due time and the priority of the waiting task.
+    # A rerun gives the waiting task the earlier due time and the higher priority.
     atomix tasks submit $at/rerun routine --key sync --rerun --delay $century
     atomix tasks submit $at/rerun urgent --key sync --rerun --priority 5 2>/dev/null
 
@@ -141,8 +141,9 @@ http_worker() {
     in_session $HALF POST "tasks/fail$queue?grant=$(field grant <<<"$task")" --fail -d '{"error": "no such account"}'
 }
 
-# open_session NAME: opens a session for `in_session NAME`.
-open_session() { http POST sessions --fail -d '{"ttl_ms": 3600000}' | field session >"$OWN_DATA/$1.session"; }
+# open_session NAME [TTL_MS]: opens a session for `in_session NAME`.
+open_session() { http POST sessions --fail -d '{"ttl_ms": '${2:-3600000}'}' | field session >"$OWN_DATA/$1.session"; }
+close_session() { in_session $1 DELETE sessions/current --fail; rm "$OWN_DATA/$1.session"; }
 
 # take_task SESSION QUEUE: prints the task that the session gets, or nothing if it gets none.
 take_task() { in_session $1 POST "tasks/take$2?wait_ms=500" --fail -H "Idempotency-Key: $HALF-$SRANDOM"; }
@@ -181,7 +182,7 @@ last_attempts() {
     begin_long_task() { atomix tasks submit $queue long-$HALF --priority 2; long=$(take_task busy $queue); }
     finish_next() { task=$(take_task $1 $queue); [ -z "$task" ] || complete_task $queue "$task"; }
 
-    # After a single failure, the worker asks again while its peer is busy. In 0.1.6, it gets the last attempt.
+    # After a single failure, the worker asks again while its peer is busy.
     queue=$under/waited
     submit retried; begin_long_task
     fail_task failing $queue; fail_task failing $queue
@@ -201,7 +202,7 @@ last_attempts() {
     begin_long_task; submit newer; fail_task failing $queue
     complete_task $queue "$long"
 
-    # A worker that keeps failing asks again after a few seconds. In 0.1.6, the last attempts still wait for its busy peer.
+    # A worker that keeps failing asks again after a few seconds.
     queue=$under/long-wait
     begin_long_task
     for task in 1 2 3; do submit failed-$task; done
@@ -218,6 +219,86 @@ last_attempts() {
     fi
 }
 
+# begin_and_abort SESSION: aborts the first of two tasks in a group of $queue, while the session runs it as $task.
+begin_and_abort() {
+    for task in aborted next; do atomix tasks submit $queue $task --key $task --group ada; done
+    task=$(take_task $1 $queue); [ -n "$task" ]; atomix tasks abort $queue --key aborted
+}
+
+# Histories in which the rules for aborts decide when a group's next task starts.
+aborts() {
+    local queue task
+    open_session successor
+
+    # In 0.2.0, a second abort doesn't free the group, but the worker's confirmation does.
+    queue=/aborts$at/confirmed
+    open_session confirming; begin_and_abort confirming
+    atomix tasks abort $queue --key aborted
+    [ -z "$(take_task successor $queue)" ] || fail "the second abort freed the group"
+    in_session confirming POST "tasks/release$queue?grant=$(field grant <<<"$task")"
+    complete_task $queue "$(take_task successor $queue)"
+
+    # In 0.2.0, the group is free after one session timeout, even if the worker keeps renewing and never confirms.
+    queue=/aborts$at/unconfirmed
+    open_session silent 15000; begin_and_abort silent
+    succeed() { in_session silent PUT sessions/current --fail; task=$(take_task successor $queue); [ -n "$task" ]; }
+    await succeed; complete_task $queue "$task"
+
+    # The snapshot has an aborted task, and the log has its release.
+    if [ $HALF = late ]; then
+        queue=/aborts/early/pending
+        await succeed; complete_task $queue "$task"
+    fi
+    for task in successor confirming silent; do close_session $task; done
+}
+
+# This worker hasn't confirmed when the servers stop. In 0.2.0, it keeps the task for `longest-session-timeout`, so this comes last.
+pending_abort() {
+    local queue=/aborts$at/pending task
+    atomix tasks submit $queue waiting --key waiting; atomix tasks abort $queue --key waiting
+    open_session aborted-$HALF; begin_and_abort aborted-$HALF
+}
+
+# Each queue has one task that could be completed only because of the command, and one that is still affected by it.
+run_now_and_pause() {
+    local queue=/controls$at/run-now task
+    open_session controlled
+    for task in completed due delayed; do atomix tasks submit $queue $task --key $task --delay $century; done
+    atomix tasks run-now $queue --key completed; complete_task $queue "$(take_task controlled $queue)"
+    atomix tasks run-now $queue --key due
+
+    queue=/controls$at/paused
+    atomix tasks submit $queue completed; atomix tasks pause $queue --for 2s
+    resumes() { task=$(take_task controlled $queue); [ -n "$task" ]; }
+    await resumes; complete_task $queue "$task"
+    atomix tasks submit $queue held-up; atomix tasks pause $queue --for $century; atomix tasks pause $queue --for 1s 2>/dev/null
+    close_session controlled
+}
+
+# A permit takes a year to refill, so the buckets look the same at every reading.
+limiter_keys() {
+    local limiter=/limiters$at
+    acquire() { atomix rate-limiter acquire $limiter "$@" --burst 5 --no-wait; }
+    acquire "Ünïcödé key" --rate 1/8760h
+    acquire empty --rate 1/8760h --cost 5; acquire empty --rate 1/8760h 2>/dev/null || [ $? = 1 ]
+    acquire reset --rate 1/8760h --cost 4; atomix rate-limiter reset $limiter reset; acquire reset --rate 1/8760h
+    # In 0.2.0, two periods share a key's bucket.
+    acquire two-periods --rate 1/8759h --cost 2; acquire two-periods --rate 1/8760h
+    for _ in 1 2; do
+        http POST "rate-limiters/acquire$limiter?key=retried&limit=1&period_ms=31536000000&burst=5" --fail -H "Idempotency-Key: $at-acquire"
+    done
+}
+
+# The cluster skipped when it was new, and an import makes it skip again. A replay without that skip would reject the completion.
+skip_numbers() {
+    local number=$([ $HALF = early ] && echo 400000000000 || echo 800000000000) queue=/skips$at/tasks
+    printf '%s\n' '{"type":"export","format":1,"path":"/skips'$at'","cluster":"1","index":'$number'}' \
+        '{"type":"map","path":"/skips'$at'/map","key":"imported","value":1}' '{"type":"end"}' >skip.jsonl
+    atomix tasks submit $queue before; atomix import skip.jsonl 2>/dev/null; atomix tasks submit $queue after
+    open_session skipped; complete_task $queue "$(take_task skipped $queue)"; close_session skipped
+    [ "$(next_token /skips$at/lock)" -gt $number ] || fail "the import didn't skip"
+}
+
 # Task tokens exceed 2^53 only after a restore, so a second cluster holds them. Its backup takes the snapshot between the halves.
 odd_tokens() (
     local queue=/odd-tokens$at task
@@ -227,7 +308,7 @@ odd_tokens() (
     for task in first second third; do atomix tasks submit $queue $task; done
     await in_session restored PUT sessions/current --fail
     for task in first second; do complete_task $queue "$(take_task restored $queue)"; done
-    in_session restored DELETE sessions/current --fail; rm "$OWN_DATA/restored.session"
+    close_session restored
     if [ $HALF = early ]; then atomix backup restored.backup 2>/dev/null; fi
     stop_restored_cluster
 )
@@ -239,7 +320,7 @@ absent_caller() {
     grant=$(in_session $HALF PUT $lock | field grant)
     in_session absent PUT "$lock?wait_ms=200" | grep '"status":409'
     in_session $HALF DELETE "$lock?grant=$grant" --fail; in_session $HALF PUT $lock --fail
-    in_session absent DELETE sessions/current --fail; rm "$OWN_DATA/absent.session"
+    close_session absent
 }
 
 # The cluster keeps an ended hold, and the time of the last backup. A backup takes a snapshot, so only the early half has one.
@@ -301,7 +382,7 @@ crash_twice() {
 # A new name waits for two session timeouts during a crash loop. These options make that wait short or long.
 short_wait=(--session-timeout 8s --restart-grace 7d) long_wait=(--session-timeout 30s --restart-grace 7d)
 
-# The whole fleet returns under new names. In 0.1.6, each member keeps the shards that it serves.
+# The whole fleet returns under new names.
 recovered_fleet() {
     crash_twice --restart-grace 0s
     join_shards first "${short_wait[@]}"; join_shards second "${long_wait[@]}"
@@ -326,7 +407,7 @@ replaced_names() {
     leave_shards successor steady
 }
 
-# An instance of the old version is added next to a canary. In 0.1.6, it waits for the deployment's pause to end.
+# An instance of the old version is added next to a canary.
 added_beside_canary() {
     join_shards old-1 --release v1 "${long_wait[@]}"; join_shards canary --release v2 "${long_wait[@]}"
     join_shards old-2 --release v1 "${long_wait[@]}"
@@ -367,6 +448,8 @@ transactions() {
     atomix txn '{"then": [{"op": "long add", "path": "'$at'/sold", "value": 1},
         {"op": "long add", "path": "'$at'/long", "value": 1000}]}' 2>/dev/null || [ $? = 1 ]
     keyed_writes $at http
+    atomix queue push /receipts$at/items "$(printf 'large%.0s' {1..20000})"
+    more_keyed_writes /receipts$at http
 }
 
 etcd_store() {
@@ -411,6 +494,7 @@ passing_state() {
 await_gateways
 rules; members; collections; coordination; tasks; imported_tasks; transactions; etcd_store; ended_session
 http_session; http_worker; absent_caller; records
+aborts; run_now_and_pause; limiter_keys; skip_numbers
 outcomes; last_attempts; odd_tokens; crash_loops recovered_fleet deployed_fix replaced_names added_beside_canary
 compat-fleet write-stored "$OWN_DATA/fleet" $at
 compat-orders write-stored "$OWN_DATA/halls" $at
@@ -420,4 +504,4 @@ if [ $HALF = late ]; then
     compat-kiosk write-stored "$OWN_DATA/kiosk"
     next_token /more/lock >"$RELEASE/token"
 fi
-sick_member; crash_loops waiting_member; passing_state
+sick_member; crash_loops waiting_member; passing_state; pending_abort

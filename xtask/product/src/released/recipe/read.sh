@@ -7,7 +7,7 @@ is_unlisted() { local listed; listed=$(atomix list "${1%/*}") && ! grep -q "^$1\
 
 # Hides what depends on the moment of reading. Marks each object as one to which a later version may add fields.
 stable() {
-    sed -E 's/"(age_ms|due_in_ms|longest_wait_ms|grace_left_ms|running_ms)":[0-9]+/"\1":"some"/g; s/"(next_tick|TTL)":"[0-9][^"]*"/"\1":"some"/g
+    sed -E 's/"(age_ms|due_in_ms|longest_wait_ms|grace_left_ms|resumes_in_ms|running_ms)":[0-9]+/"\1":"some"/g; s/"(next_tick|TTL)":"[0-9][^"]*"/"\1":"some"/g
         s/"duration_(ms|is_lower_bound)":[a-z0-9]+,//g; s/^\{/at least: {/'
 }
 
@@ -71,7 +71,7 @@ imported_export() {
 # A repeat gets the first answer, and changes nothing.
 receipts() {
     repeat() { echo "$1 $2"; http "$@" -w '%{http_code}, replayed: %header{idempotent-replayed}\n' | sed -E 's/"detail":"([^"\\]|\\.)*",//' | stable; }
-    keyed_writes $at repeat
+    keyed_writes $at repeat; more_keyed_writes /receipts$at repeat
     echo "another request with a used key:"
     http POST numbers/add$at/visits -H "Idempotency-Key: $at-add" -d 6 -o /dev/null -w '%{http_code}\n'
     show long get $at/visits
@@ -88,6 +88,23 @@ outcomes() {
 show_history() { show tasks list $1 --json | stable; show set list $1-done; }
 
 last_attempts() { for queue in waited passed-over keeps-failing long-wait; do show_history /last-attempts$at/$queue; done; }
+
+aborts() { for queue in /aborts/{early,late}/{confirmed,unconfirmed} /aborts/early/pending; do show_history $queue; done; }
+
+run_now_and_pause() {
+    for queue in /controls$at/{run-now,paused}; do
+        show_history $queue
+        atomix tasks status $queue --json | stable | grep -oE '"(delayed|due|paused|resumes_in_ms)":[^,]*'
+    done
+}
+
+limiter_keys() {
+    for key in "Ünïcödé key" empty reset two-periods retried unused; do
+        show rate-limiter peek /limiters$at "$key" --rate 1/8760h --burst 5
+    done
+}
+
+skipped_numbers() { show map list /skips$at/map --json; show_history /skips$at/tasks; }
 
 odd_tokens() (
     start_restored_cluster
@@ -152,10 +169,13 @@ passing_state_ends() {
     for at in /early /late; do
         if ! is_restored; then http_session_goes_on; fi
         await has_no_holders $at/held; await has_no_holders /over-http$at
-        for lock in held/lock held/shared held/revoked held/expelled held/deleting legacy-lock; do check_token $at/$lock; done
+        for lock in held/lock held/shared held/revoked held/expelled held/deleting; do check_token $at/$lock; done
         [ "$(atomix queue pop $at/held/items)" = "in hand" ] || fail "the item in hand has not returned"
         await atomix tasks run $at/held/tasks --no-wait -- true
     done
+    if ! is_restored; then await in_session aborted-late DELETE sessions/current --fail; fi
+    await atomix tasks run /aborts/late/pending --no-wait -- sh -c 'test $ATOMIX_TASK = next'
+    [ -z "$(atomix tasks list /aborts/late/pending --json)" ] || fail "the aborted task has returned"
     await is_empty_map /expiring
     await has_no_expiring_keys
 }
@@ -168,9 +188,10 @@ for at in /early /late; do
     await is_unlisted $at/outbox
     show list $at | grep -v "^$at/held/"
     collections; coordination; receipts; queues; http_session; sick_member
-    outcomes; last_attempts; crash_loops
+    outcomes; last_attempts; crash_loops; run_now_and_pause; limiter_keys; skipped_numbers
     check_id $at/ids
 done
+aborts
 imported_export
 etcd_store early 10
 etcd_store late 20
@@ -181,7 +202,7 @@ if ! is_restored; then
     echo "members:"; atomix member list --json | grep -E '"(server|kind|address|priority|configuration)"'
     compat-orders read-stored "$OWN_DATA/halls"
     compat-fleet read-stored "$OWN_DATA/fleet"
-    compat-kiosk read-stored "$OWN_DATA/kiosk"
+    compat-kiosk read-rolled-back "$OWN_DATA/kiosk"
     odd_tokens
     atomix status --json | grep backup_age_seconds >/dev/null || fail "the time of the last backup is lost"
 fi

@@ -47,3 +47,12 @@ keyed_writes() {
         "then": [{"op": "long add", "path": "'$at'/visits", "value": 2}]}'
     "$@" PUT "maps/entry$at/prices?key=tea" -H "Idempotency-Key: $at-refused" -H 'If-None-Match: *' -d 0
 }
+
+# more_keyed_writes PATH COMMAND...: does the same for a large response, for task controls and for a write that keeps a TTL.
+more_keyed_writes() {
+    local at=$1; shift
+    "$@" POST queues/pop$at/items -H "Idempotency-Key: $at-pop" | cksum
+    "$@" POST "tasks/submit$at/tasks?key=once" -H "Idempotency-Key: $at-submit" -d '"once"'
+    "$@" POST "tasks/abort$at/tasks?key=once" -H "Idempotency-Key: $at-abort"
+    "$@" PUT "maps/entry$at/map?key=kept&keep_ttl=true" -H "Idempotency-Key: $at-put" -d 1
+}

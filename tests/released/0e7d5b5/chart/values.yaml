@@ -19,6 +19,7 @@ nameOverride: ""
 fullnameOverride: ""
 
 # Pods beyond `voters` don't vote. To shrink the cluster, lower `voters` first, then `replicas` by one at a time.
+# The leader can choose voters in different zones only with the feature gate PodTopologyLabelsAdmission.
 replicas: 3
 voters: 3
 
@@ -41,8 +42,11 @@ tls:
   enabled: true
   # Defaults to NAME-tls.
   secret: ""
-  # File names in the secret. The pods may share one certificate that lists all their addresses.
+  # File names in the secret. If you set `caKey`, such as to ca.key, the servers issue their own certificates.
+  # Otherwise they use `cert` and `key`. The pods may share one certificate that lists all their addresses.
+  # $(POD) stands for the pod's name.
   ca: ca.pem
+  caKey: ""
   cert: $(POD).pem
   key: $(POD).key
 
@@ -114,7 +118,7 @@ allowUnsafeRollout: false
 # How long the cluster's DNS may return a pod's previous address. A new pod waits this long, plus 5 seconds,
 # before it becomes ready, so this also sets the pause between two servers in a rollout.
 dnsCacheSeconds: 30
-# The cluster's DNS domain. Without TLS, the HTTP API uses it to recognize its full host name.
+# The cluster's DNS domain. The servers need it for the full host names of their services.
 clusterDomain: cluster.local
 # Listen on IPv6 as well as IPv4. Turn this off if the nodes' kernel doesn't support IPv6.
 ipv6: true
@@ -125,6 +129,7 @@ ipv6: true
 #   balanced  The rule of chart 0.1.5: requires an even spread over `spreadOver`, but lets servers share a node.
 # If empty, a new installation uses `separate`, and an upgrade keeps the placement that it has. `helm template`
 # can't see an existing installation, so if you use it for one that started with 0.1.5, set `balanced`.
+# For the same reason, preview an upgrade with --dry-run=server instead of --dry-run=client.
 placement: ""
 # Node labels over which the servers spread. This default list is only a preference, except with `balanced`.
 # Any other list is a requirement, and a node that lacks one of its labels gets no server. An empty list
@@ -134,6 +139,7 @@ spreadOver: [topology.kubernetes.io/zone, kubernetes.io/hostname]
 topologySpreadConstraints: []
 # Added to the rule of `placement`. The node affinity also applies to the backup job.
 affinity: {}
+# These two apply to all pods, including the backup job's.
 nodeSelector: {}
 tolerations: []
 # The priority class of the servers.
@@ -142,7 +148,7 @@ priorityClassName: ""
 # Labels and annotations for all objects and pods, except the servers' volume claims.
 commonLabels: {}
 commonAnnotations: {}
-# Labels and annotations for all pods.
+# Labels and annotations for all pods. You can't set app.kubernetes.io/name, which is the chart's selector.
 podLabels: {}
 podAnnotations: {}
 
@@ -157,7 +163,13 @@ serviceAccount:
 # The user of the processes, and the group of the volumes. With null, the platform chooses, as OpenShift requires.
 user: 10001
 
-# Additions to the servers' pods, in Kubernetes' usual form.
+# Additions to the servers' pods, in Kubernetes' usual form. A variable replaces the chart's variable of the
+# same name, except for POD and NS.
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
+
+# The chart accepts these two values, but ignores them. A parent chart can use `enabled` as the dependency's
+# condition, and Helm passes `global` to every subchart.
+# enabled: true
+# global: {}

@@ -130,7 +130,7 @@ pub async fn groups() -> Result {
 
     let theirs = bob.group::<u16>("/group").await?.forget_after(HOUR);
     _ = theirs.join_as("bob", &80).await?;
-    let member = view.get("bob").ok_or("the others know when a join completes")?;
+    let member = view.get("bob")?.ok_or("the others know when a join completes")?;
     assert_eq!((member.id(), member.data()?, member.status()), ("bob", 80, Status::Alive));
     assert_eq!(joined.next().await?.id(), "bob");
     assert!(matches!(changes.next().await?, MemberChange::Joined(_)));
@@ -148,7 +148,7 @@ pub async fn groups() -> Result {
     assert_eq!(statuses.next().await?.status(), Status::Dead);
     view.refresh().await?;
     assert!(view.is_confirmed());
-    assert_eq!((view.all().len(), group.members().await?.len()), (2, 2));
+    assert_eq!((view.all()?.len(), group.members().await?.len()), (2, 2));
     assert!(group.remove("bob").await?);
     assert_eq!(left.next().await?.id(), "bob");
     assert!(group.leave().await?);

@@ -36,7 +36,7 @@ pub async fn run() -> Result {
     let mut limits = ConnectionLimits::default();
     limits.file_percent = 10;
     limits.stream_errors = 100;
-    let server = Server::builder(TcpListener::bind(ANY_PORT)?).limits(limits).start(first.routes())?;
+    let server = Server::builder(TcpListener::bind(ANY_PORT)?).limits(limits).start(first.routes().merge(first.metrics_route()))?;
     until(async || Ok(call(server.address(), "GET /ready", "").await?.0 == 200)).await?;
     assert!(call(server.address(), "GET /metrics", "").await?.1.contains("atomix_build_info"));
     etcd(first.replica(), second.replica()).await?;

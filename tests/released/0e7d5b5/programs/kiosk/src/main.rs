@@ -35,7 +35,8 @@ async fn main() -> Result {
         [] => fenced_writes().await,
         ["write-stored", folder] => write(folder).await,
         ["read-stored", folder] => read(folder).await,
-        _ => Err("the arguments are `write-stored FOLDER` or `read-stored FOLDER`".into()),
+        ["read-rolled-back", folder] => read_rolled_back(folder).await,
+        _ => Err("the arguments are `write-stored`, `read-stored` or `read-rolled-back`, and a folder".into()),
     }
 }
 
@@ -68,9 +69,20 @@ async fn write(folder: &str) -> Result {
     for pin in [1, 2] {
         assert!(kiosk.log_in(pin).await.is_err());
     }
+    replica.atomix().map::<String, u32>("/sales").await?.put("tea", &1).await?;
     Ok(replica.shutdown().await?)
 }
 
+/// Since 0.2.0, a server rolls the failed logins back.
+async fn read_rolled_back(folder: &str) -> Result {
+    let replica = embedded(folder).await?;
+    let kiosk: DistributedKiosk = replica.atomix().get("/kiosk").await?;
+    assert_eq!(kiosk.failed_logins().await?, 0);
+    assert_eq!(replica.atomix().map::<String, u32>("/sales").await?.get("tea").await?, Some(1));
+    Ok(replica.shutdown().await?)
+}
+
+/// In the data of 0.1.6, the failed logins keep their changes.
 async fn read(folder: &str) -> Result {
     let replica = embedded(folder).await?;
     let kiosk: DistributedKiosk = replica.atomix().get("/kiosk").await?;

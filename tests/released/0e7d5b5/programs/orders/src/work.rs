@@ -86,8 +86,8 @@ pub async fn shards(ada: &Atomix, bob: &Atomix) -> Result {
         let (table, owners) = (shards.table().await?, ada.map::<String, String>("/partition-owners").await?);
         let is_even = |names: Vec<String>| names.len() == 16 && names.iter().filter(|name| *name == "ada").count() == 8;
         until(async || Ok(is_even(owners.entries().await?.into_iter().map(|(_, name)| name).collect()))).await?;
-        until(async || Ok(is_even(table.owners().iter().map(|owner| owner.member().into()).collect()))).await?;
-        let owner = table.owner_of("order-4711").ok_or("an owner")?;
+        until(async || Ok(is_even(table.owners()?.iter().map(|owner| owner.member().into()).collect()))).await?;
+        let owner = table.owner_of("order-4711")?.ok_or("an owner")?;
         assert_eq!((owner.shard().to_string(), owner.data()?), ("12".into(), format!("{}:80", owner.member())));
         assert_eq!(shards.owner_of("order-4711").await?, Some(owner));
         Ok(stop.send(true)?)
