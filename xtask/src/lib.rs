@@ -58,7 +58,7 @@ enum Task {
         #[arg(long)]
         plant: bool,
     },
-    /// List the public items and the sizes of the crates in xtask/api
+    /// List the public items of the crates in xtask/api
     Api {
         /// Leave the listing as it is, and fail if it is stale
         #[arg(long)]

@@ -1,12 +1,10 @@
-//! `cargo xtask api`: records each crate's public items and size in `xtask/api`, so that growth is visible in
-//! a diff.
+//! `cargo xtask api`: records each crate's public items in `xtask/api`, so that changes are visible in a diff.
 //!
 //! Each crate has a file that lists its items with all features enabled. A re-export from another crate takes
 //! only one line, and its members appear in the other crate's file. Hidden items aren't public API, so they
 //! aren't listed.
 
 mod items;
-mod sizes;
 
 use std::collections::BTreeSet;
 
@@ -14,7 +12,6 @@ use crate::copy::{self, Files};
 use crate::task::{End, Result, root};
 
 const FOLDER: &str = "xtask/api";
-const SIZES: &str = "sizes.txt";
 
 pub(crate) fn run(check: bool) -> Result<End> {
     if !items::can_read_rustdoc()? {
@@ -24,9 +21,8 @@ pub(crate) fn run(check: bool) -> Result<End> {
     }
     let folder = root().join(FOLDER);
     let recorded = if folder.exists() { copy::read(&folder)? } else { Files::new() };
-    let mut current =
+    let current =
         Files::from_iter(items::list()?.into_iter().map(|(name, text)| (name, text.into_bytes())));
-    current.insert(SIZES.into(), sizes::table(text(&recorded, SIZES))?.into_bytes());
 
     print!("{}", difference(&recorded, &current));
     if check {

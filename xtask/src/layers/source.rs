@@ -112,7 +112,7 @@ fn length_of(path: &str) -> (&'static str, usize) {
     LENGTHS.into_iter().find(|(pattern, _)| matches(pattern, path)).unwrap_or_default()
 }
 
-pub(crate) fn holds_only_tests(path: &str) -> bool {
+pub(super) fn holds_only_tests(path: &str) -> bool {
     path.split_once("/src").is_some_and(|(_, below)| TESTS.iter().any(|pattern| matches(pattern, below)))
 }
 
@@ -132,7 +132,7 @@ fn lines_without_tests(text: &str) -> usize {
 
 /// Returns all lines but those of items that only tests compile. It relies on rustfmt: an item ends at the
 /// indentation of its attribute.
-pub(crate) fn without_tests(text: &str) -> Vec<&str> {
+pub(super) fn without_tests(text: &str) -> Vec<&str> {
     let indentation = |line: &str| line.len() - line.trim_start().len();
     let mut lines = text.lines();
     let mut kept = Vec::new();
