@@ -16,24 +16,23 @@ fn tree(selection: &str) -> BTreeSet<String> {
     printed.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
 }
 
-/// Asserts that only the named packages have other features than in `cargo test --workspace`.
+/// Asserts that each package has the same features as in `cargo test --workspace`.
 #[track_caller]
-pub(crate) fn assert_shared(selection: &str, exceptions: &[&str]) {
+pub(crate) fn assert_shared(selection: &str) {
     let others = &tree(selection) - &tree("--workspace");
-    let names = Vec::from_iter(others.iter().filter_map(|line| line.split(' ').next()));
-    assert_eq!(names, exceptions, "{others:?} lack features; add them in tests/features/Cargo.toml");
+    assert!(others.is_empty(), "{others:?} lack features; add them in tests/features/Cargo.toml");
 }
 
 #[test]
-fn the_tests_compile_only_the_command_line_again_after_the_demo() {
-    assert_shared(WITHOUT_TESTS, &["atomix-cli"]);
+fn the_tests_reuse_the_whole_build_of_the_demo() {
+    assert_shared(WITHOUT_TESTS);
 }
 
 #[test]
 fn both_test_commands_of_ci_share_the_build_of_the_workspace() {
-    assert_shared("", &[]);
+    assert_shared("");
     let metadata = workspace().expect("cargo runs");
-    assert_shared(&crate::ci::other_packages(&metadata).join(" "), &[]);
+    assert_shared(&crate::ci::other_packages(&metadata).join(" "));
 }
 
 #[test]

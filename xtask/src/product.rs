@@ -84,6 +84,6 @@ mod tests {
     /// A dependency with other features is compiled twice, with all crates that use it. That costs minutes.
     #[test]
     fn the_package_gives_its_dependencies_the_features_that_tests_give_them() {
-        assert_shared(&format!("--package {PACKAGE} {WITHOUT_TESTS}"), &[]);
+        assert_shared(&format!("--package {PACKAGE} {WITHOUT_TESTS}"));
     }
 }

@@ -104,7 +104,7 @@ const TABLE: &[(&str, Ours, Outside)] = &[
     ("cli", Only("atomix etcd http service"), Any),
     ("testkit", AllBut("atomix cli etcd http service shared-features sim tests xtask"), Any),
     ("sim", Only("atomix storage-file transport"), Any),
-    ("shared-features", Only("etcd macros sim testkit"), Any),
+    ("shared-features", Only("cli macros sim testkit"), Any),
     ("xtask", Only("harness"), Any),
     ("product-tasks", Only(TASKS), Any),
     ("harness", Only("atomix cli"), Any),
