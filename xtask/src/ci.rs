@@ -3,9 +3,11 @@
 //! No step makes an optimized build, so they can all share the build of the tests. A check that needs a
 //! different build belongs in the [campaign](crate::campaign).
 //!
-//! Many checks spend their time waiting for real servers, so a second *lane* of steps compiles and simulates
-//! in parallel, at the lowest priority. Cargo's lock on the target directory keeps the two lanes from
-//! building at the same time.
+//! Clippy lints the workspace's crates while it compiles them for the tests, which saves a pass over all code.
+//!
+//! Many checks spend their time waiting for real servers, so several of them run at once. Another *lane* of
+//! steps uses the remaining CPU time at the lowest priority. That lane has its own target directory, because
+//! Cargo's lock on the directory would otherwise hold up the other steps.
 
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
@@ -16,7 +18,7 @@ use cargo_metadata::Metadata;
 
 use crate::metadata::workspace;
 use crate::steps::{Lane, Step, report, run_lane};
-use crate::task::{Context as _, End, Result};
+use crate::task::{Context as _, End, Result, root};
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
@@ -40,61 +42,71 @@ const FIRST: &[(&str, &str)] = &[
 /// The README's second command.
 const TESTS: (&str, &str) = ("tests", "test --locked");
 
-/// The steps with real servers, which must get a core when they need one.
-const FOREGROUND: &[(&str, &str)] = &[
-    ("ignored", "xtask ignored"),
-    ("examples", "xtask examples"),
-    ("manual", "xtask manual"),
-    ("pytest", "xtask python --tests"),
-    ("schema", "xtask schema --seed 1"),
+/// The steps with real servers. The longest ones start first, so that none is left running alone at the end.
+const SERVERS: &[(&str, &str)] = &[
     ("old data", "xtask released data --quick"),
-    ("old users", "xtask released programs"),
-    ("old API", "xtask released interfaces"),
+    ("pytest", "xtask python --tests"),
+    ("ignored", "xtask ignored"),
+    ("manual", "xtask manual"),
     ("upgrade", "xtask released upgrade"),
     ("kills", "xtask killpoints --points 30"),
-    ("eio", "xtask killpoints --eio"),
     ("powercuts", "xtask powercut --cuts 40"),
     ("full disks", "xtask full-disk --rounds 1"),
     ("etcd", "xtask etcd faults --seconds 15"),
+    ("schema", "xtask schema --seed 1"),
+    ("old users", "xtask released programs"),
+    ("eio", "xtask killpoints --eio"),
+    ("examples", "xtask examples"),
+    ("old API", "xtask released interfaces"),
 ];
+/// How many of those steps run at once. With more, two cores would be too slow for the servers' timeouts.
+const CONCURRENT_STEPS: usize = 3;
 
-/// The steps whose results do not depend on time. The simulator comes first: it needs no build, so it does
-/// not hold cargo's lock while the other lane builds the released versions.
+/// The steps whose results do not depend on time, and that need the build or the tools in the target directory.
 const BACKGROUND: &[(&str, &str)] = &[
-    // `cargo xtask sim` would optimise, which takes longer than these seeds.
-    ("sim", "run --quiet --package product-tasks -- sim --seeds 100..130"),
     ("javascript", "xtask javascript"),
     ("python", "xtask python"),
-    ("clippy", CLIPPY),
-    ("docs", DOCS),
-    ("api lints", "clippy --locked --package xtask --features public-api -- -D warnings"),
-    ("api", "xtask api --check"),
-    ("packages", "xtask packages"),
+    // `cargo xtask sim` would optimise, which takes longer than these seeds.
+    ("sim", "run --quiet --package product-tasks -- sim --seeds 100..130"),
 ];
 
-/// Clippy also checks the benchmarks' code for other systems, which the tests do not build.
-const CLIPPY: &str = "clippy --workspace --all-targets --locked \
-    --features bench/etcd,bench/others -- -D warnings";
-/// The features are the same, so that cargo reuses the dependencies that it has checked for clippy.
-pub(crate) const DOCS: &str = "doc --no-deps --workspace --locked --features bench/etcd,bench/others";
+/// Selects all packages, including the benchmarks' code for other systems, which the tests do not build.
+pub(crate) const EVERYTHING: &str = "--workspace --locked --features bench/etcd,bench/others";
+
+/// Cargo compiles the workspace's crates with the program in this variable.
+pub const LINTER_VARIABLE: &str = "RUSTC_WORKSPACE_WRAPPER";
+const LINTER: &str = ".ci/lint";
 
 pub(crate) fn run(arguments: &Arguments) -> Result<End> {
     let read = |file: &PathBuf| fs::read_to_string(file).context(file.display());
     let allowed = arguments.allowed_skips.as_ref().map(read).transpose()?;
-    let steps = |table: &[(&'static str, &str)]| {
-        Vec::from_iter(table.iter().map(|(name, line)| Step::new(name, line)))
-    };
+    let metadata = workspace()?;
+    let linter = root().join(LINTER).canonicalize()?;
+    let step = |name, line: &str| Step::new(name, line).env(LINTER_VARIABLE, linter.display());
+    let steps =
+        |table: &[(&'static str, &str)]| Vec::from_iter(table.iter().map(|(name, line)| step(name, line)));
+
     let tests: &[_] = if arguments.after_tests { &[] } else { &[TESTS] };
     let mut first = steps(&[FIRST, tests].concat());
-    first.push(Step::new("other tests", TESTS.1).with(other_packages(&workspace()?)));
+    first.push(step("other tests", TESTS.1).with(other_packages(&metadata)));
+    let checks = [
+        // These two cover the code that the tests don't build.
+        step("clippy", &format!("check {EVERYTHING}")),
+        step("bench lints", &format!("check {EVERYTHING} --bin bench --profile test")),
+        step("api", "xtask api --check"),
+        step("packages", "xtask packages"),
+    ];
+    let checks = checks.map(|step| step.env("CARGO_TARGET_DIR", metadata.target_directory.join("checks")));
+    let background = [checks.into(), steps(BACKGROUND)].concat();
 
     let begin = Instant::now();
     let has_failed = AtomicBool::new(false);
-    let mut outcomes = run_lane(&first, Lane::Foreground, &has_failed);
-    thread::scope(|scope| {
-        let background = scope.spawn(|| run_lane(&steps(BACKGROUND), Lane::Background, &has_failed));
-        outcomes.extend(run_lane(&steps(FOREGROUND), Lane::Foreground, &has_failed));
+    let outcomes = thread::scope(|scope| {
+        let background = scope.spawn(|| run_lane(&background, Lane::Background, &has_failed));
+        let mut outcomes = run_lane(&first, Lane::Foreground, &has_failed);
+        outcomes.extend(run_lane(&steps(SERVERS), Lane::Parallel(CONCURRENT_STEPS), &has_failed));
         outcomes.extend(background.join().expect("the background lane does not panic"));
+        outcomes
     });
     let may_skip = |why: &str| allowed.as_ref().is_none_or(|list| is_listed(list, why));
     Ok(report("ci", &outcomes, begin, &may_skip).into())
@@ -142,8 +154,9 @@ mod tests {
 
     #[test]
     fn the_readme_and_the_script_of_ci_have_the_same_test_command() {
-        let read = |file| fs::read_to_string(crate::task::root().join(file)).expect("readable");
+        let read = |file| fs::read_to_string(root().join(file)).expect("readable");
         assert!(read(".ci/run").contains(&format!(" cargo {}\n", TESTS.1)));
+        assert!(read(".ci/run").contains(&format!("export {LINTER_VARIABLE}=$(pwd -P)/{LINTER}\n")));
         let command = format!("cargo {}", TESTS.1.trim_end_matches(" --locked"));
         assert!(
             read("README.md").lines().any(|line| line.split('#').next().map(str::trim) == Some(&command))

@@ -35,6 +35,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 use harness::command;
 
+pub use ci::LINTER_VARIABLE;
 use command::{cargo, pass, words};
 use task::{End, Result};
 
@@ -58,7 +59,7 @@ enum Task {
         #[arg(long)]
         plant: bool,
     },
-    /// List the public items of the crates in xtask/api
+    /// Lint the documentation, and list the public items of the crates in xtask/api
     Api {
         /// Leave the listing as it is, and fail if it is stale
         #[arg(long)]

@@ -2,11 +2,13 @@
 //! hand.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::io::{BufRead, BufReader, Write};
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
+use std::{fmt, thread};
+
+use wait4::Wait4 as _;
 
 use crate::command::{cargo, output, words};
 use crate::task::Result;
@@ -20,12 +22,14 @@ pub(crate) struct Step {
     variables: BTreeMap<&'static str, String>,
 }
 
-/// How a series of steps shares the machine with another one.
+/// How a series of steps shares the machine with others.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lane {
-    /// Prints each line at once.
+    /// Runs one step at a time, and prints each line immediately.
     Foreground,
-    /// Has the lowest priority, and prints when a step has ended.
+    /// Runs this many steps at a time, and prints each step's output when it has ended.
+    Parallel(usize),
+    /// Runs one step at a time at the lowest priority, and prints its output when it has ended.
     Background,
 }
 
@@ -38,6 +42,16 @@ pub(crate) struct Outcome {
     /// Why the step, or each part of it, was skipped.
     skips: Vec<String>,
     elapsed: Duration,
+    /// The CPU time of the step's processes. Unlike the elapsed time, it hardly depends on the other lanes.
+    cpu: Duration,
+}
+
+/// What a command has reported and used.
+#[derive(Default)]
+struct Execution {
+    has_passed: bool,
+    skips: Vec<String>,
+    cpu: Duration,
 }
 
 impl Step {
@@ -63,11 +77,7 @@ impl Step {
         call.args(&self.arguments).envs(&self.variables).current_dir(crate::task::root());
         let variables =
             String::from_iter(self.variables.iter().map(|(name, value)| format!("{name}={value} ")));
-        let mut command = format!("{variables}cargo {}", self.arguments.join(" "));
-        if self.arguments[0] == "doc" {
-            call.env("RUSTDOCFLAGS", "-D warnings");
-            command.insert_str(0, "RUSTDOCFLAGS=\"-D warnings\" ");
-        }
+        let command = format!("{variables}cargo {}", self.arguments.join(" "));
 
         let begin = Instant::now();
         let mut printed = Vec::new();
@@ -76,13 +86,14 @@ impl Step {
             execute(call, &mut std::io::stdout())
         } else {
             printed.extend(format!("== {name}: {command}\n").bytes());
-            execute(at_lowest_priority(call), &mut printed)
+            execute(if lane == Lane::Background { at_lowest_priority(call) } else { call }, &mut printed)
         };
-        let (has_passed, skips) = result.unwrap_or_else(|error| {
+        let Execution { has_passed, skips, cpu } = result.unwrap_or_else(|error| {
             printed.extend(format!("{error}\n").bytes());
-            (false, Vec::new())
+            Execution::default()
         });
-        let outcome = Outcome { name, command, has_failed: !has_passed, skips, elapsed: begin.elapsed() };
+        let outcome =
+            Outcome { name, command, has_failed: !has_passed, skips, elapsed: begin.elapsed(), cpu };
         println!("{}== {name}: {outcome}", String::from_utf8_lossy(&printed));
         outcome
     }
@@ -90,27 +101,34 @@ impl Step {
 
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let seconds = self.elapsed.as_secs_f64();
+        let times = format!("{:.1} s, {:.1} s of CPU", self.elapsed.as_secs_f64(), self.cpu.as_secs_f64());
         match (self.has_failed, &self.skips[..]) {
-            (true, _) => write!(f, "FAILED after {seconds:.1} s"),
-            (false, []) => write!(f, "ok, {seconds:.1} s"),
-            (false, skips) => write!(f, "{seconds:.1} s; skipped: {}", skips.join("; ")),
+            (true, _) => write!(f, "FAILED after {times}"),
+            (false, []) => write!(f, "ok, {times}"),
+            (false, skips) => write!(f, "{times}; skipped: {}", skips.join("; ")),
         }
     }
 }
 
-/// Runs steps in order, until a step of any lane has failed.
+/// Starts steps in order, until a step of any lane has failed.
 pub(crate) fn run_lane(steps: &[Step], lane: Lane, has_failed: &AtomicBool) -> Vec<Outcome> {
-    let mut outcomes = Vec::new();
-    for step in steps {
-        if has_failed.load(Ordering::Relaxed) {
-            break;
+    let next = AtomicUsize::new(0);
+    let work = || {
+        let mut outcomes = Vec::new();
+        while !has_failed.load(Ordering::Relaxed)
+            && let Some(step) = steps.get(next.fetch_add(1, Ordering::Relaxed))
+        {
+            let outcome = step.run(lane);
+            has_failed.fetch_or(outcome.has_failed, Ordering::Relaxed);
+            outcomes.push(outcome);
         }
-        let outcome = step.run(lane);
-        has_failed.fetch_or(outcome.has_failed, Ordering::Relaxed);
-        outcomes.push(outcome);
-    }
-    outcomes
+        outcomes
+    };
+    let width = if let Lane::Parallel(width) = lane { width } else { 1 };
+    thread::scope(|scope| {
+        let workers = Vec::from_iter((0..width).map(|_| scope.spawn(work)));
+        workers.into_iter().flat_map(|worker| worker.join().expect("a step does not panic")).collect()
+    })
 }
 
 /// Prints the outcomes of a task, and returns whether it has passed. `may_skip` judges the reason of a skip.
@@ -124,7 +142,8 @@ pub(crate) fn report(
     for outcome in outcomes {
         println!("{:<12} {outcome}", outcome.name);
     }
-    println!("{:<12} {:.1} s", "total", begin.elapsed().as_secs_f64());
+    let cpu = outcomes.iter().map(|outcome| outcome.cpu.as_secs_f64()).sum::<f64>();
+    println!("{:<12} {:.1} s, {cpu:.1} s of CPU", "total", begin.elapsed().as_secs_f64());
     let (has_passed, lines) = verdict(task, outcomes, may_skip);
     println!("{lines}");
     has_passed
@@ -169,10 +188,10 @@ fn at_lowest_priority(command: Command) -> Command {
     nice
 }
 
-/// Runs a command, and copies its output to `out`. Returns whether it has passed, and its reasons for skips.
-fn execute(mut command: Command, out: &mut dyn Write) -> Result<(bool, Vec<String>)> {
+/// Runs a command, and copies its output to `out`.
+fn execute(mut command: Command, out: &mut dyn Write) -> Result<Execution> {
     let (reader, writer) = std::io::pipe()?;
-    let mut child = command.stdout(writer.try_clone()?).stderr(writer).spawn()?;
+    let child = command.stdout(writer.try_clone()?).stderr(writer).spawn()?;
     // The command would keep the pipe open.
     drop(command);
     let mut skips = Vec::new();
@@ -181,7 +200,8 @@ fn execute(mut command: Command, out: &mut dyn Write) -> Result<(bool, Vec<Strin
         writeln!(out, "{line}")?;
         skips.extend(skipped(&line).map(str::to_owned));
     }
-    Ok((child.wait()?.success(), skips))
+    let ended = child.wait4()?;
+    Ok(Execution { has_passed: ended.status.success(), skips, cpu: ended.rusage.utime + ended.rusage.stime })
 }
 
 /// Returns why a task was skipped, from a line such as `powercut: skipped: needs root`.
@@ -212,17 +232,27 @@ mod tests {
             ),
             ("echo powercut: skipped: needs root; exit 1", false, "ci failed in `a`; again with: cargo a"),
         ] {
-            let (is_success, skips) = execute(script(text), &mut Vec::new()).expect("the command starts");
-            let elapsed = Duration::ZERO;
-            let outcome =
-                Outcome { name: "a", command: "cargo a".into(), has_failed: !is_success, skips, elapsed };
+            let Execution { has_passed: is_success, skips, cpu } =
+                execute(script(text), &mut Vec::new()).expect("the command starts");
+            let (command, elapsed) = ("cargo a".into(), Duration::ZERO);
+            let outcome = Outcome { name: "a", command, has_failed: !is_success, skips, elapsed, cpu };
             let found = verdict("ci", &[outcome], &|why| why == "needs root");
             assert!(found.0 == has_passed && found.1.ends_with(last_line), "{text}: {found:?}");
         }
     }
 
     #[test]
-    fn a_failed_step_ends_both_lanes() {
+    fn a_parallel_lane_runs_each_step_once() {
+        let names = ["a", "b", "c", "d", "e"];
+        let steps = names.map(|name| Step::new(name, "--version"));
+        let outcomes = run_lane(&steps, Lane::Parallel(3), &AtomicBool::new(false));
+        let mut ran = Vec::from_iter(outcomes.iter().map(|outcome| outcome.name));
+        ran.sort_unstable();
+        assert_eq!(ran, names);
+    }
+
+    #[test]
+    fn a_failed_step_ends_all_lanes() {
         let steps = [Step::new("good", "--version"), Step::new("bad", "--no-such-flag")];
         let steps = [steps.clone(), steps].concat();
         let has_failed = AtomicBool::new(false);
@@ -235,7 +265,9 @@ mod tests {
     fn a_command_keeps_its_environment_at_the_lowest_priority() {
         let mut command = script(r#"test "$SET $HOME $(nice)" = "yes  19""#);
         command.env("SET", "yes").env_remove("HOME");
-        assert!(execute(at_lowest_priority(command), &mut Vec::new()).expect("the command starts").0);
+        assert!(
+            execute(at_lowest_priority(command), &mut Vec::new()).expect("the command starts").has_passed
+        );
     }
 
     #[test]

@@ -8,8 +8,9 @@ use crate::task::{Context as _, Result};
 pub fn cargo(arguments: &[&str]) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.args(arguments);
-    // `cargo run` has set these variables. If a build script watches them, cargo would build its crate and
-    // all users again.
+    // `cargo run` or CI's test runner has set these variables. If a build script watches them, cargo would
+    // build its crate and all users again.
+    command.env_remove("RUSTC_BOOTSTRAP");
     for name in std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
         if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
             command.env_remove(name);

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
 use std::process::Command;
 
 use cargo_metadata::Package;
@@ -21,13 +20,11 @@ pub(super) const TOOLCHAIN: &str = "Rust 1.95";
 const INTERNAL_CRATE: &str = "atomix-engine";
 const INTERNAL_MODULE: &str = "atomix_testkit::sim::";
 
-const FLAGS: &str = "-Z unstable-options --output-format json --cap-lints allow";
+const FLAGS: &str = "-Z unstable-options --output-format json -D warnings";
 
-/// Stands in for rustdoc, and skips the crates that are not listed. Only rustdoc may see `RUSTC_BOOTSTRAP`:
-/// the build script of `proc-macro2` watches it, so cargo would compile nearly everything again.
-const RUSTDOC: &str = r#"#!/bin/sh
-case " $LISTED_PACKAGES " in *" $CARGO_PKG_NAME "*) RUSTC_BOOTSTRAP=1 exec rustdoc "$@" ;; esac
-"#;
+/// Stands in for rustdoc. Only rustdoc may see `RUSTC_BOOTSTRAP`: the build script of `proc-macro2` watches it,
+/// so cargo would compile nearly everything again.
+const RUSTDOC: &str = "#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc \"$@\"\n";
 
 /// Returns whether rustdoc writes the known format, by documenting an empty crate.
 pub(super) fn can_read_rustdoc() -> Result<bool> {
@@ -37,21 +34,19 @@ pub(super) fn can_read_rustdoc() -> Result<bool> {
     Ok(json["format_version"] == FORMAT)
 }
 
-/// Returns the listing of each public crate, keyed by the name of its file.
+/// Returns the listing of each public crate, keyed by the name of its file. You must call [`document`] first.
 pub(super) fn list() -> Result<BTreeMap<String, String>> {
     let metadata = workspace()?;
     let crates = metadata.workspace_root.join("crates");
     let is_public =
         |package: &&Package| folder(package).starts_with(&crates) && package.name != INTERNAL_CRATE;
-    let packages = Vec::from_iter(metadata.packages.iter().filter(is_public));
     let target = metadata.target_directory.as_std_path();
 
     pass(&mut cargo(&words(
         "build --quiet --locked --package xtask --features public-api --bin public-items",
     )))?;
-    document(&packages, target)?;
     let mut files = BTreeMap::new();
-    for package in packages {
+    for package in metadata.packages.iter().filter(is_public) {
         let name = package.name.replace('-', "_");
         let json = target.join(format!("doc/{name}.json"));
         let items = output(Command::new(target.join("debug/public-items")).arg(json))?;
@@ -60,19 +55,23 @@ pub(super) fn list() -> Result<BTreeMap<String, String>> {
     Ok(files)
 }
 
-/// Writes the JSON of the packages, with all their features, into `target/doc`. Cargo removes their HTML.
-fn document(packages: &[&Package], target: &Path) -> Result<()> {
-    let rustdoc = target.join("rustdoc-json");
+/// Writes the JSON of all packages into `target/doc`, with all features of the product's crates. Cargo removes
+/// their HTML.
+pub(super) fn document() -> Result<()> {
+    let metadata = workspace()?;
+    fs::create_dir_all(&metadata.target_directory)?;
+    let rustdoc = metadata.target_directory.join("rustdoc-json");
     fs::write(&rustdoc, RUSTDOC)?;
     fs::set_permissions(&rustdoc, fs::Permissions::from_mode(0o755))?;
 
-    // With the call of CI's step `docs`, cargo reuses the crates that it has checked there.
-    let mut call = cargo(&words(crate::ci::DOCS));
-    for Package { name, features, .. } in packages {
-        call.args(features.keys().map(|feature| format!("--features={name}/{feature}")));
+    // With the selection of CI's step `clippy`, cargo reuses the crates that it has checked there.
+    let mut call = cargo(&["doc", "--no-deps"]);
+    call.args(words(crate::ci::EVERYTHING));
+    let crates = metadata.workspace_root.join("crates");
+    for package in metadata.packages.iter().filter(|package| folder(package).starts_with(&crates)) {
+        call.args(package.features.keys().map(|feature| format!("--features={}/{feature}", package.name)));
     }
-    let names = Vec::from_iter(packages.iter().map(|package| package.name.as_str()));
-    pass(call.env("RUSTDOC", rustdoc).env("RUSTDOCFLAGS", FLAGS).env("LISTED_PACKAGES", names.join(" ")))
+    pass(call.env("RUSTDOC", rustdoc).env("RUSTDOCFLAGS", FLAGS))
 }
 
 /// Returns each line once, with short paths. The members of a type with two paths would appear twice.

@@ -3,6 +3,8 @@
 //! Each crate has a file that lists its items with all features enabled. A re-export from another crate takes
 //! only one line, and its members appear in the other crate's file. Hidden items aren't public API, so they
 //! aren't listed.
+//!
+//! The task documents the whole workspace, and fails if rustdoc warns, for example about a broken link.
 
 mod items;
 
@@ -14,6 +16,7 @@ use crate::task::{End, Result, root};
 const FOLDER: &str = "xtask/api";
 
 pub(crate) fn run(check: bool) -> Result<End> {
+    items::document()?;
     if !items::can_read_rustdoc()? {
         let why = format!("needs the recorded toolchain, {}", items::TOOLCHAIN);
         ensure!(check, "{why}");
@@ -21,8 +24,7 @@ pub(crate) fn run(check: bool) -> Result<End> {
     }
     let folder = root().join(FOLDER);
     let recorded = if folder.exists() { copy::read(&folder)? } else { Files::new() };
-    let current =
-        Files::from_iter(items::list()?.into_iter().map(|(name, text)| (name, text.into_bytes())));
+    let current = Files::from_iter(items::list()?.into_iter().map(|(name, text)| (name, text.into_bytes())));
 
     print!("{}", difference(&recorded, &current));
     if check {

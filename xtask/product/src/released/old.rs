@@ -43,7 +43,9 @@ pub(super) fn build(release: &Release) -> Result<PathBuf> {
         share_dependencies(&source)?;
         let shared = target_directory()?;
         let folders = [("CARGO_BUILD_BUILD_DIR", &shared), ("CARGO_TARGET_DIR", &target)];
-        pass(cargo(&words("build --quiet --workspace --bin atomix")).current_dir(source).envs(folders))?;
+        let mut build = cargo(&words("build --quiet --workspace --bin atomix"));
+        // A release can't follow new lints.
+        pass(build.current_dir(source).envs(folders).env_remove(xtask::LINTER_VARIABLE))?;
     }
     Ok(binary)
 }
