@@ -1,4 +1,4 @@
-# From the root of the repository: docker build -f docs/operations/deploy/Dockerfile -t atomix:0.2.0 .
+# From the root of the repository: docker build -f docs/operations/deploy/Dockerfile -t atomix:0.3.0 .
 # Configure a server with ATOMIX_* variables, and set ATOMIX_DATA_DIR to the volume. See compose.yaml.
 FROM rust:1.95-bookworm AS build
 WORKDIR /src

@@ -1,4 +1,4 @@
-# Generated from the Helm chart by `cargo xtask chart` (checksum 6a0be9dd). Edit a copy.
+# Generated from the Helm chart by `cargo xtask chart` (checksum 9e5ab02e). Edit a copy.
 ---
 # Source: atomix/templates/backup.yaml
 apiVersion: v1
@@ -47,7 +47,7 @@ spec:
             seccompProfile: { type: RuntimeDefault }
           containers:
             - name: backup
-              image: atomix:0.2.0
+              image: atomix:0.3.0
               securityContext:
                 allowPrivilegeEscalation: false
                 readOnlyRootFilesystem: true

@@ -3,7 +3,7 @@ name: atomix
 
 x-server: &server
   # All services share the image that atomix-0 builds, so that the backup job has the servers' version.
-  image: atomix:0.2.0
+  image: atomix:0.3.0
   # There is no public image, so don't look for this name on Docker Hub. To use an image from your own
   # registry, change `image`, and remove this line and `build`.
   pull_policy: never

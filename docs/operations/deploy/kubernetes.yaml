@@ -1,4 +1,4 @@
-# Generated from the Helm chart by `cargo xtask chart` (checksum 490ed7db). Edit a copy.
+# Generated from the Helm chart by `cargo xtask chart` (checksum 6cc89bdd). Edit a copy.
 ---
 # Source: atomix/templates/servers.yaml
 apiVersion: policy/v1
@@ -38,7 +38,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: atomix
   annotations:
-    atomix/pod-checksum: ce3826f1449d12eaa8629fe4b763e6257694b0dad8f45766d41b3413e57f641b
+    atomix/pod-checksum: fc0bebb6e20e45520942c70365ddaded4253addf92a3138ac5c474aa663c5916
 spec:
   serviceName: "atomix"
   replicas: 3
@@ -85,7 +85,7 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
       containers:
         - name: atomix
-          image: atomix:0.2.0
+          image: atomix:0.3.0
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

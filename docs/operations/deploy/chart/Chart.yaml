@@ -1,7 +1,7 @@
 apiVersion: v2
 name: atomix
 description: A cluster of Atomix servers, for locks, elections, task queues and shared state.
-version: 0.2.0
-appVersion: 0.2.0
+version: 0.3.0
+appVersion: 0.3.0
 # The time zone of a CronJob is stable since this version.
 kubeVersion: ">=1.27.0-0"
