@@ -48,7 +48,6 @@ def test_only_required_keys_must_be_present(kind: Any) -> None:
 
 def test_a_field_without_init_is_stored_only_if_the_constructor_would_lose_it() -> None:
     codec = codec_of(Order)
-    # The client of 0.1.6 can't read such a field, so values that it could write keep their form.
     assert codec.encode(Order(1)) == {"id": 1, "currency": "EUR"}
     assert codec.encode(Order(1, 5)) == {"id": 1, "currency": "EUR", "total": 5}
     assert codec.decode({"id": 1, "total": 5, "LIMIT": 9}) == Order(1, 5)

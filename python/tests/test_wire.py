@@ -12,7 +12,7 @@ from atomix_client._core.request import Request
 from atomix_client._sync._handle import read
 from tests.support.servers import WAIT, Dev, reserve_address, until
 
-HEAD = b'HTTP/1.1 200 OK\r\nCONTENT-TYPE: application/json\r\nETag: "1"\r\n'
+HEAD = b'HTTP/1.1 200 OK\r\nCONTENT-TYPE: application/json\r\nETag: "1"\r\nAtomix-Form: tagged\r\n'
 WHOLE = HEAD + b"Content-Length: 2\r\n\r\n17"
 
 

@@ -1,16 +1,14 @@
-"""TTLs, bytes and infinity survive an update. A 0.1.6 server keeps them too, or the write is not done."""
+"""TTLs, bytes and infinity survive an update."""
 
 import math
 from dataclasses import dataclass, replace
-from typing import Any
 
 import pytest
 
-from atomix_client import NotDone, Unknown
+from atomix_client import NotDone, Unavailable
 from atomix_client.aio import Client
 from tests.support.relay import Relay
-from tests.support.servers import WAIT, Dev
-from tests.support.tasks import until
+from tests.support.servers import WAIT
 
 
 @dataclass
@@ -70,44 +68,28 @@ async def test_bytes_are_compact_and_stored_lists_stay_readable(atomix: Client, 
     assert (await files.get("new"), await files.get("old")) == (content, b"\x00\xff")
 
 
-async def test_an_old_server_updates_what_it_can_and_rejects_the_rest(
-    atomix: Client, relay: Relay, path: str
-) -> None:
-    table = atomix.map(path)
-    values: dict[str, Any] = {"exact": EXACT, "plain": {"seats": 1, "note": None}}
-    for key, value in values.items():
-        await table.put(key, value)
-    await table.put("expiring", 1, ttl=3600)
-    relay.is_old = True
-    async with Client(relay.url) as far, far.map(path).view() as view:
-        old = far.map(path)
-
-        async def write_back(key: str) -> None:
-            async with far.transaction() as txn:
-                old.within(txn).put(key, await old.within(txn).get(key))
-
-        await write_back("plain")
-        await old.update("exact", lambda it: (it or {}) | {"seats": 2})
-        await old.update("plain", lambda it: (it or {}) | {"seats": "all"})
-        for write in (
-            lambda: old.update("expiring", lambda _: 2),
-            lambda: old.update("exact", lambda it: (it or {}) | {"seats": "all"}),
-            lambda: old.put("exact", b"\x01"),
-            lambda: write_back("exact"),
-        ):
-            with pytest.raises(NotDone, match="too old") as error:
-                await write()
-            assert error.value.code == "needs-upgrade"
-        await until(lambda: view["plain"] == {"seats": "all", "note": None})
-    assert (await table.get("exact"), await table.get("expiring")) == (EXACT | {"seats": 2}, 1)
+async def test_a_response_in_plain_json_is_never_used(atomix: Client, relay: Relay, path: str) -> None:
+    await atomix.value(path).set(EXACT)
+    relay.dropped_header = b"Atomix-Accept"
+    async with Client(relay.url, timeout=1) as far:
+        value = far.value(path)
+        with pytest.raises(Unavailable, match="tagged JSON"):
+            await value.get()
+        with pytest.raises(Unavailable, match="tagged JSON"):
+            await value.watch()
 
 
-async def test_a_write_passes_an_old_server_and_keeps_its_doubt(dev: Dev, relay: Relay, path: str) -> None:
-    relay.is_old = True
-    async with Client([relay.url, dev.url]) as mixed:
-        mixed._link.local.transport.url = relay.url
-        await mixed.value(path).set(b"\x01")
-    relay.answers_to_lose = 1
-    async with Client(relay.url, timeout=2) as far:
-        with pytest.raises(Unknown):
-            await far.value(path).set(b"\x02")
+async def test_an_update_works_in_a_cluster_that_cannot_keep_a_ttl_yet(relay: Relay, path: str) -> None:
+    problem = b'{"code":"needs-upgrade","effect":"not-done","detail":"the upgrade is on hold"}'
+    async with Client(relay.url) as far:
+        lasting, expiring = far.value(f"{path}/lasting", int), far.value(f"{path}/expiring", int)
+        await lasting.set(1)
+        await expiring.set(1, ttl=3600)
+        relay.own_response = b"HTTP/1.1 501 Not Implemented\r\nConnection: close\r\n\r\n" + problem
+        relay.own_prefix = f"PUT /v1/values/value{lasting.path}?keep_ttl".encode()
+        assert await lasting.update(lambda _: 2) == await lasting.get() == 2
+        assert any(request.startswith(relay.own_prefix) for request in relay.requests)
+        relay.own_prefix = f"PUT /v1/values/value{expiring.path}?keep_ttl".encode()
+        with pytest.raises(NotDone, match="on hold"):
+            await expiring.update(lambda _: 2)
+        assert await expiring.get() == 1

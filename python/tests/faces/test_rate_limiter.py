@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from atomix_client import Closed, Decision, NotAcquired, NotDone, Unavailable, Unknown
+from atomix_client import Closed, Decision, NotAcquired, Unavailable, Unknown
 from atomix_client.aio import Client
 from pytest_atomix import Faults
 from tests.support.relay import Relay
@@ -148,10 +148,3 @@ async def test_bad_arguments_are_rejected_without_a_request(relay: Relay, path: 
             with pytest.raises((TypeError, ValueError), match=r"cost|key"):
                 await call(key, cost)
     assert not relay.requests
-
-
-async def test_an_old_server_has_no_rate_limiters(relay: Relay, path: str) -> None:
-    relay.is_old = True
-    async with Client(relay.url) as far:
-        with pytest.raises(NotDone, match="too old"):
-            await far.rate_limiter(path, 1, 1).acquire("k")

@@ -63,17 +63,6 @@ async def test_a_task_can_run_early_and_a_pause_ends_by_itself(atomix: Client, p
     assert await jobs.resumes_in() is None
 
 
-async def test_an_old_server_is_not_mistaken_for_a_missing_task(relay: Relay, path: str) -> None:
-    relay.is_old = True
-    async with Client(relay.url) as far:
-        jobs = far.task_queue(path, int)
-        for call in (lambda: jobs.abort(1), lambda: jobs.run_now(1), lambda: jobs.pause_for(1)):
-            with pytest.raises(NotDone, match="too old") as error:
-                await call()
-            assert error.value.code == "needs-upgrade"
-        assert not (await jobs.counts()).is_paused
-
-
 async def test_a_handler_waits_for_space_only_after_it_has_submitted(relay: Relay, path: str) -> None:
     async with Client(relay.url, timeout=540) as atomix:
         imports, rows = atomix.task_queue(f"{path}/imports", int), atomix.task_queue(f"{path}/rows", int)

@@ -101,7 +101,7 @@ async def test_an_old_entry_is_only_trusted_if_the_history_is_the_same(
 ) -> None:
     def respond(rows: int, version: int | None) -> None:
         body = json.dumps({"read": [{"value": 1, "version": 5}] * rows})
-        header = f"Atomix-Read-Version: {version}\r\n" if version else ""
+        header = "Atomix-Form: tagged\r\n" + (f"Atomix-Read-Version: {version}\r\n" if version else "")
         head = f"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Type: application/json\r\n{header}"
         relay.own_response = f"{head}\r\n{body}".encode()
 

@@ -8,7 +8,6 @@ import pytest
 from atomix_client import Closed, Lagged, NotDone, Synced
 from atomix_client.aio import Client, Watch
 from pytest_atomix import Faults
-from tests.support.relay import Relay
 from tests.support.servers import WAIT, Dev, cli
 from tests.support.tasks import sleep, together, until
 
@@ -135,12 +134,3 @@ async def test_a_syncing_watch_marks_a_state_that_the_map_had(atomix: Client, pa
 
     await replace(0)
     await together(lambda: replace(1, 2), read)
-
-
-async def test_a_syncing_watch_needs_one_new_server(dev: Dev, relay: Relay, path: str) -> None:
-    relay.is_old = True
-    async with Client(relay.url) as old, Client([relay.url, dev.url]) as mixed:
-        with pytest.raises(NotDone, match="too old"):
-            await old.map(path).watch(syncing=True)
-        mixed._link.local.transport.url = relay.url
-        assert await mixed.map(path).watch(syncing=True).next(WAIT) == Synced()

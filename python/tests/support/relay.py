@@ -4,7 +4,6 @@ Unlike with that fixture, the client doesn't know of this proxy, so its real ret
 """
 
 import asyncio
-import re
 import socket
 import threading
 from collections.abc import Coroutine
@@ -13,10 +12,6 @@ from typing import Any, TypeVar
 from pytest_atomix._proxy import Exchange, Peer, Proxy
 
 T = TypeVar("T")
-
-_NOVELTIES = re.compile(
-    rb"(keep_ttl=|for_ms=|abort/|run-now/|tagged=|batches=|sync=|rate-limiters/|^Atomix-Accept$)"
-)
 
 
 class Relay(Proxy):
@@ -30,8 +25,8 @@ class Relay(Proxy):
         """What the relay responds with instead of forwarding requests, like a proxy without a route."""
         self.own_prefix = b""
         """Limits `own_response` to the requests that start with these bytes."""
-        self.is_old = False
-        """Whether the server seems to run 0.1.6, because it doesn't recognize what was added since."""
+        self.dropped_header = b""
+        """The name of a request header that the relay doesn't forward."""
         self.requests: list[bytes] = []
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
@@ -87,9 +82,7 @@ class Relay(Proxy):
         exchange.headers = [
             (name, b"other" if name == b"Last-Event-ID" else it) for name, it in exchange.headers
         ]
-        if self.is_old:
-            exchange.target = _NOVELTIES.sub(rb"x\1", exchange.target)
-            exchange.headers = [(_NOVELTIES.sub(rb"x\1", name), it) for name, it in exchange.headers]
+        exchange.headers = [(name, it) for name, it in exchange.headers if name != self.dropped_header]
         response, server = await exchange.forward()
         if self.answers_to_lose:
             self.answers_to_lose -= 1

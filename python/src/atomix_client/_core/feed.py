@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from contextlib import closing
 from typing import Any
 
-from .._errors import Closed, NotDone, Unavailable
+from .._errors import Closed, Unavailable
 from .._tagged import untag, untag_response
 from .._time import now
 from .loop import happens, log, post, spawn
@@ -39,9 +39,6 @@ class Feed:
     The I/O thread appends to `items`, and the consumer pops from it in its own thread.
     """
 
-    _novelty: str | None = None
-    """What this feed needs that a 0.1.6 server lacks. Such a server rejects its query."""
-
     def __init__(self, transport: Transport, route: str, query: Mapping[str, object] | None = None) -> None:
         self.items: deque[Any] = deque()
         self.is_connected = False
@@ -51,7 +48,6 @@ class Feed:
         self._pid = os.getpid()
         self._error: Exception | None = None
         self._obstacle = "no response"
-        self._outdated: set[str] = set()
         self._last_id: str | None = None
         self._silent_at: float | None = None
         self._task: asyncio.Task[None] | None = None
@@ -193,22 +189,13 @@ class Feed:
                 self._transport.throttle.note(url, request, wire.status, wire.headers)
                 reply = Reply(wire.status, await wire.read_body())
                 check_proxy_rejection(reply)
-                if self._novelty and reply.code == "malformed" and not wire.is_tagged:
-                    raise self._too_old(url)
                 raise request.refusal(reply)
             if b"text/event-stream" not in wire.headers.get(b"content-type", b""):
                 raise ConnectionError("the response isn't an event stream")
+            wire.check_tagged()
             self._transport.has_reached_cluster = True
             await self._parse(request, wire)
         raise ConnectionError("the event stream ended")
-
-    def _too_old(self, url: str) -> Exception:
-        """Returns a final error only if no server can open the feed. An open one waits for a newer server."""
-        self._outdated.add(url)
-        cause = f"this server is too old to {self._novelty}: upgrade it"
-        if self._opened.is_set() or len(self._outdated) < len(self._transport.settings.urls):
-            return ConnectionError(cause)
-        return NotDone(f"GET {self._route}: {cause}", "needs-upgrade")
 
     async def _parse(self, request: Request, wire: Wire) -> None:
         rest = b""
@@ -224,7 +211,7 @@ class Feed:
                     )
                 if "event" in fields:
                     data = json.loads(fields["data"])
-                    if wire.is_tagged and b'"$' in event:
+                    if b'"$' in event:
                         data = untag(data) if fields["event"] in _VALUE_EVENTS else untag_response(data)
                     await self._handle(fields["event"], data)
                     self._last_id = fields.get("id", self._last_id)

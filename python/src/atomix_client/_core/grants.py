@@ -118,12 +118,10 @@ class Grants:
                     if holding.slot.take:
                         self._time_limits.watch(holding)
                     return True
-            elif reply.code == "already-held" or (
-                reply.code == "refused" and "other parameters" in reply.detail
-            ):
+            elif reply.code == "already-held" or reply.reason == "other-parameters":
                 # A delayed request from an earlier caller occupies the slot. Release it and try again.
                 await session.release(holding)
-            elif reply.code == "refused" and "Idempotency-Key" not in reply.detail:
+            elif reply.code == "refused" and reply.reason != "key-used":
                 raise request.refusal(reply)
             else:
                 if holding.slot.take:

@@ -21,7 +21,6 @@ SPARE_WAIT = 30.0
 """Seconds that a request offers to wait beyond its expected turn. It limits the wait for a frozen server."""
 LONGEST_WAIT = 3600.0
 """The server's limit for one request's wait, in seconds."""
-NOVELTY = "provide a rate limiter"
 
 
 def decision_of(reply: Reply) -> Decision:
@@ -34,7 +33,6 @@ class Acquisition(Request):
 
     def __init__(self, path: str, query: Mapping[str, object], until: float = 0) -> None:
         super().__init__("POST", f"rate-limiters/acquire{path}", query)
-        self.novelty = NOVELTY
         self.place = (path, query["key"])
         self.until = until
         self.longest_wait = SPARE_WAIT

@@ -1,7 +1,6 @@
 """The requests of an `update`: a read, and a write that applies only if the entry hasn't changed since."""
 
 import copy
-import json
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -15,15 +14,6 @@ from .request import Reply, Request
 def unchanged(version: int | None) -> dict[str, str]:
     """Returns the header that requires an entry to have `version`, or to be absent."""
     return {"If-None-Match": "*"} if version is None else {"If-Match": f'"{version}"'}
-
-
-def _may_be_lossy(data: Any) -> bool:
-    """Returns whether plain JSON may stand for infinity, NaN or bytes."""
-    if isinstance(data, dict):
-        return any(map(_may_be_lossy, data.values()))
-    if isinstance(data, list):
-        return all(type(it) is int and 0 <= it < 256 for it in data) or any(map(_may_be_lossy, data))
-    return data is None
 
 
 class Replacement:
@@ -42,7 +32,6 @@ class Replacement:
         self.transport = link.local.transport
         self._link = link
         self._route, self._ttl_route = (route + path for route in routes)
-        self._path = path
         self._query = query
         self._ttl_ms = ttl_ms
         self._fence = fence
@@ -58,35 +47,23 @@ class Replacement:
         """Stores the value in `new`, or returns `False` if the entry has changed since `old` was read.
 
         `check` runs before each attempt, and raises an error to prevent it.
-
-        A 0.1.6 server can't keep a TTL, so there we ask for that only if the entry has one. It also sends
-        plain JSON, and must convert that back to the stored types.
         """
         data = Verbatim(new.json) if new.is_tagged else new.json
         headers = self._fence | unchanged(old.version if old.is_ok else None)
-        keeps_ttl = old.is_ok and self._ttl_ms is None and (old.is_tagged or await self._expires())
-        keeps_types = old.is_ok and not old.is_tagged and _may_be_lossy(old.json)
-        while True:
-            options = {
-                "ttl_ms": self._ttl_ms,
-                "keep_ttl": keeps_ttl or None,
-                "keep_types": keeps_types or None,
-            }
-            query = {**self._query, **options}
+
+        async def put(keeps_ttl: bool) -> bool:
+            query = {**self._query, "ttl_ms": self._ttl_ms, "keep_ttl": keeps_ttl or None}
             request = Request("PUT", self._route, query, data, headers=headers, accept=("condition-failed",))
-            if keeps_ttl:
-                request.novelty = request.novelty or "keep the TTL in an `update` without `ttl`"
+            return (await self._send(request, check)).is_ok
+
+        if old.is_ok and self._ttl_ms is None:
             try:
-                return (await self._send(request, check)).is_ok
+                return await put(keeps_ttl=True)
             except NotDone as error:
-                if keeps_ttl and error.code == "needs-upgrade" and not await self._expires():
-                    keeps_ttl = False
-                elif keeps_types and error.code == "refused":
-                    # The update changes a type, which `keep_types` doesn't allow.
-                    await self._check_finite(old)
-                    keeps_types = False
-                else:
+                # A cluster can't keep a TTL until it has finished its upgrade from a version before 0.2.0.
+                if error.code != "needs-upgrade" or await self._expires():
                     raise
+        return await put(keeps_ttl=False)
 
     def adopt(self, shared: Request) -> Request:
         """Copies a write that served several callers, so that this one can pass it to `Client.retry`."""
@@ -120,16 +97,3 @@ class Replacement:
     async def _expires(self) -> bool:
         reply = await self._find(self._ttl_route)
         return reply.is_ok and reply.data["ttl_ms"] is not None
-
-    async def _check_finite(self, old: Reply) -> None:
-        """Fails if a `null` in the plain JSON of `old` stands for infinity or NaN."""
-        key = self._query.get("key")
-        place = {"op": "value equals"} if key is None else {"op": "map equals", "key": json.loads(key)}
-        body = {"if": [{**place, "path": self._path, "value": old.json}]}
-        request = Request("POST", "transactions", body=body, accept=("condition-failed",))
-        if not (await self.transport.call(request)).is_ok and (await self.read()).etag == old.etag:
-            raise NotDone(
-                f"{self._path}: this server is too old to keep infinity or NaN in an update that "
-                "changes a field's type: upgrade it",
-                "needs-upgrade",
-            )

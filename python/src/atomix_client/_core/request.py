@@ -29,13 +29,6 @@ _TURNED_AWAY = {401, 403, 429, 501, 507}
 A server reports their effect as `unknown` only because it can't rule out an earlier attempt.
 """
 _ERRORS = {"unauthenticated": Denied, "forbidden": Denied, "fenced": Fenced, "lost": Lost}
-_FULL_QUEUE = re.compile(
-    r"not done: the queue is full|then\[\d+] \(.*\): not done: the queue is full; nothing was changed"
-)
-"""Matches the entire error detail of a write or transaction that a full queue rejected.
-
-No error code identifies this case, and a partial match could come from a key, a path or a stored value.
-"""
 _NOT_DIGIT = re.compile(r"\D")
 
 _quoted_route = lru_cache(256)(quote)
@@ -54,10 +47,10 @@ class Reply:
     etag: str = ""
     sent: float = 0
     """A time just before this attempt was sent. Validities are measured from here."""
-    is_tagged: bool = False
-    """Whether keys and values are in tagged JSON. They always are, unless the server runs 0.1.6."""
     read_version: int | None = None
-    """The version of the state that a read-only transaction saw, if the server reported it."""
+    """The version of the state that a read-only transaction saw."""
+    is_tagged: bool = True
+    """Whether `content` is tagged JSON. Only a value that an `update` has yet to write can be plain."""
 
     @cached_property
     def json(self) -> Any:
@@ -66,16 +59,12 @@ class Reply:
     @cached_property
     def data(self) -> Any:
         """The body of a response that has the API's own fields."""
-        return untag_response(self.json) if self.is_tagged and b'"$' in self.content else self.json
+        return untag_response(self.json) if b'"$' in self.content else self.json
 
     @property
     def value(self) -> Any:
         """The body of a response that is a stored value."""
-        return untag(self.json) if self.is_tagged and b'"$' in self.content else self.json
-
-    def as_tagged(self, part: Any) -> Any:
-        """Returns a stored value from `json` as tagged JSON."""
-        return part if self.is_tagged else tag(part)
+        return untag(self.json) if b'"$' in self.content else self.json
 
     @cached_property
     def problem(self) -> dict[str, Any]:
@@ -97,6 +86,10 @@ class Reply:
     @property
     def code(self) -> str | None:
         return self.problem.get("code")
+
+    @property
+    def reason(self) -> str | None:
+        return self.problem.get("reason")
 
     @property
     def is_ok(self) -> bool:
@@ -140,8 +133,6 @@ class Request:
     ) -> None:
         self.content: bytes | None
         self.content, is_tagged = (None, False) if body is NO_BODY else serialize(body)
-        self.novelty = "store bytes, infinity or NaN" if is_tagged else None
-        """What this request needs that a 0.1.6 server lacks. Such a server rejects its query or route."""
         fields: dict[str, Any] = {**(query or {}), "tagged": is_tagged or None}
         if is_tagged and fields.get("json_key"):
             fields["key"] = dumps(tag(json.loads(fields["key"])))
@@ -194,7 +185,7 @@ class Request:
             self.is_in_doubt = False
         kind = Unavailable if reply.is_transient else _ERRORS.get(reply.code or "", NotDone)
         error = self.failure(kind, reply.detail, reply.code)
-        if reply.code == "refused" and _FULL_QUEUE.fullmatch(reply.detail):
+        if reply.reason == "queue-full":
             error._is_shortage = True
         error._is_too_large = reply.status in (413, 414, 431)
         return error

@@ -18,8 +18,6 @@ SYNCED: Any = object()
 class SyncedFeed(MapFeed):
     """A feed of `(old, new)` entry pairs, `SYNCED` markers, and errors for unreadable entries."""
 
-    _novelty = "mark the end of a watch's existing entries"
-
     def __init__(self, transport: Transport, path: str, query: Mapping[str, Any]) -> None:
         super().__init__(transport, path, {**query, "sync": True})
         self._reported: dict[str, Entry] | None = {}

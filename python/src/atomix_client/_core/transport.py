@@ -118,7 +118,7 @@ class Transport:
         url = self.url
         pauses = backoff()
         causes: dict[str, str] = {}
-        rejections = outdated = None
+        rejections = None
         code = None
         while (sent := now()) < deadline:
             if self.is_closed:
@@ -148,11 +148,6 @@ class Transport:
                 if self._is_answer(url, request, reply):
                     return reply
                 causes[url], code = reply.detail, reply.code
-                if not reply.is_transient:
-                    causes[url] = outdated = f"this server is too old to {request.novelty}: upgrade it"
-            # Another server may be newer. If the write is in doubt, only a newer one can tell its outcome.
-            if outdated and len(causes) == len(self.settings.urls) and not request.is_in_doubt:
-                raise request.failure(NotDone, outdated, "needs-upgrade")
             log.debug("%s %s failed at %s: %s", request.method, request.route, url, causes[url])
             following = self.avoid(url, request.address)
             rejections = rejections or self.track_rejections(sent)
@@ -176,10 +171,7 @@ class Transport:
             self._outage.served(now())
         if reply.is_ok or (reply.code in request.accept and not (request.is_write and reply.leaves_doubt)):
             return True
-        is_server_too_old = (
-            request.novelty and reply.code in ("malformed", "no-route") and not reply.is_tagged
-        )
-        if not (reply.is_transient or is_server_too_old):
+        if not reply.is_transient:
             raise request.refusal(reply)
         return False
 
@@ -212,9 +204,11 @@ class Transport:
         etag = wire.headers.get(b"etag", b"").decode("latin-1")
         version = wire.headers.get(b"atomix-read-version", b"")
         read_version = int(version) if version.isdigit() else None
-        reply = Reply(wire.status, content, etag, sent, wire.is_tagged, read_version)
-        if reply.is_ok and content and b"json" not in wire.headers.get(b"content-type", b""):
-            raise ConnectionError("the response isn't from the Atomix HTTP API")
+        reply = Reply(wire.status, content, etag, sent, read_version)
+        if reply.is_ok and content:
+            if b"json" not in wire.headers.get(b"content-type", b""):
+                raise ConnectionError("the response isn't from the Atomix HTTP API")
+            wire.check_tagged()
         if reply.is_ok or (reply.problem and reply.code != "no-route"):
             self.has_reached_cluster = True
         else:

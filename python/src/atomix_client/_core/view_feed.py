@@ -10,19 +10,14 @@ state that the map really had. That requires two things:
   explain every difference.
 """
 
-import asyncio
 from collections import deque
 from typing import Any
 
-from .._errors import NotDone
 from .._tagged import dumps
 from . import native
 from .map_feed import Entry, MapFeed
 from .request import Request
 from .transport import Transport
-
-QUIET_TIME = 0.1
-"""Seconds without an event after which we assume that a transaction is complete, on a 0.1.6 server."""
 
 
 class ViewFeed(MapFeed):
@@ -42,8 +37,6 @@ class ViewFeed(MapFeed):
         self._version: int | None = None
         """The version of the latest event since the entries were read."""
         self._has_published = False
-        self._has_marks = True
-        self._timer: asyncio.TimerHandle | None = None
 
     @property
     def is_stale(self) -> bool:
@@ -53,25 +46,10 @@ class ViewFeed(MapFeed):
         return self._has_published
 
     async def _read(self, url: str, request: Request) -> None:
-        plain_target = request.target
-        try:
-            try:
-                self._has_marks = True
-                request.add_parameter("batches=true")
-                await super()._read(url, request)
-            except NotDone as error:
-                if error.code != "malformed":
-                    raise
-                self._has_marks = False
-                request.target = plain_target
-                await super()._read(url, request)
-        finally:
-            if self._timer:
-                self._timer.cancel()
+        request.add_parameter("batches=true")
+        await super()._read(url, request)
 
     async def _begin(self, is_first: bool) -> None:
-        if self._timer:
-            self._timer.cancel()
         await super()._begin(is_first)
         self._publish()
 
@@ -91,18 +69,6 @@ class ViewFeed(MapFeed):
         if version is not None:
             self._version = version
             super()._apply(name, data)
-            self._await_quiet()
-
-    async def _handle(self, name: str, data: Any) -> None:
-        await super()._handle(name, data)
-        if name in ("ready", "connected") and self._changed:
-            self._await_quiet()
-
-    def _await_quiet(self) -> None:
-        if not self._has_marks:
-            if self._timer:
-                self._timer.cancel()
-            self._timer = asyncio.get_running_loop().call_later(QUIET_TIME, self._publish)
 
     def _push(self, item: tuple[Entry | None, Entry | None]) -> None:
         old, new = item

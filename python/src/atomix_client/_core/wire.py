@@ -41,10 +41,13 @@ class Wire(asyncio.BufferedProtocol):
     def headers(self) -> dict[bytes, bytes]:
         return self._response.headers
 
-    @property
-    def is_tagged(self) -> bool:
-        """Whether the response's keys and values are in tagged JSON."""
-        return self.headers.get(b"atomix-form") == b"tagged"
+    def check_tagged(self) -> None:
+        """Fails if the response is in plain JSON, which turns bytes into lists and infinity into `null`."""
+        if self.headers.get(b"atomix-form") != b"tagged":
+            raise ConnectionError(
+                "the response isn't in tagged JSON: the server must run Atomix 0.2.0 or later, and a proxy "
+                "must forward the `Atomix-Accept` and `Atomix-Form` headers"
+            )
 
     async def connect(self, end: socket.socket, endpoint: Endpoint, tls: ssl.SSLContext | None) -> None:
         """Takes over a connected socket, and performs the TLS handshake if the URL requires one."""

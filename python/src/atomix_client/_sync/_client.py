@@ -38,8 +38,8 @@ class Client:
     and ignores `HTTP_PROXY`. It reloads the token file and the PEM files when they change, and keeps its
     locks when you rotate them.
 
-    The servers must run Atomix 0.1.6 or later. A call that needs a newer server, or a feature that an
-    unfinished upgrade keeps disabled, raises `NotDone` with the code `"needs-upgrade"`.
+    The servers must run Atomix 0.2.0 or later. A call that needs a feature that an unfinished upgrade keeps
+    disabled raises `NotDone` with the code `"needs-upgrade"`.
 
     Values are sent as JSON. Methods such as `map` take a `type` that tells the handle how to convert them.
     The type can be a dataclass, a pydantic model, a `TypedDict`, an enum, a built-in type such as

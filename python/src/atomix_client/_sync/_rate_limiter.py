@@ -3,7 +3,7 @@
 
 from uuid import UUID
 
-from .._core.limiting import NOVELTY, Acquisition, decision_of
+from .._core.limiting import Acquisition, decision_of
 from .._core.link import Link
 from .._core.request import Reply, Request
 from .._errors import NotAcquired
@@ -112,13 +112,11 @@ class RateLimiter(Handle):
     def peek(self, key: str | int | UUID, cost: int = 1) -> Decision:
         """Returns whether `try_acquire` would permit this call now, without taking any permits."""
         request = Request("GET", f"rate-limiters/peek{self.path}", self._query(key, cost))
-        request.novelty = NOVELTY
         return decision_of(read(self._link, request))
 
     def reset(self, key: str | int | UUID) -> None:
         """Refills the bucket of `key`, for example after a successful login."""
         request = Request("POST", f"rate-limiters/reset{self.path}", {"key": _text(key)})
-        request.novelty = NOVELTY
         limiters = self._link.local.limiters
         try:
             write(self._link, request, nothing)

@@ -371,11 +371,11 @@ class TaskQueue(Handle, Generic[V]):
         Returns:
             `True` if the task was canceled, or `False` if it is dead or not in the queue.
         """
-        return self._manage("abort", "abort a task", id=id)
+        return self._manage("abort", id=id)
 
     def abort_by_key(self, key: str) -> bool:
         """Cancels the task with the deduplication key `key` like `abort`. Returns whether it existed."""
-        return self._manage("abort", "abort a task", key=key)
+        return self._manage("abort", key=key)
 
     def run_now(self, id: int) -> bool:
         """Ends the delay or backoff of the task with the given `id`. It keeps its place in its group.
@@ -383,11 +383,11 @@ class TaskQueue(Handle, Generic[V]):
         Returns:
             `True` if the task is now due, or `False` if it is in progress, dead or not in the queue.
         """
-        return self._manage("run-now", "run a task early", id=id)
+        return self._manage("run-now", id=id)
 
     def run_now_by_key(self, key: str) -> bool:
         """Makes the waiting task with the deduplication key `key` due, and returns whether there was one."""
-        return self._manage("run-now", "run a task early", key=key)
+        return self._manage("run-now", key=key)
 
     def revive(self, id: int) -> bool:
         """Queues the dead task with the given `id` again, with a fresh set of attempts.
@@ -417,7 +417,6 @@ class TaskQueue(Handle, Generic[V]):
         ends a longer pause.
         """
         request = Request("POST", f"tasks/pause{self.path}", {"for_ms": milliseconds(seconds(duration))})
-        request.novelty = "pause a queue for a duration"
         write(self._link, request, nothing)
 
     def resumes_in(self) -> float | None:
@@ -467,9 +466,8 @@ class TaskQueue(Handle, Generic[V]):
         """Returns a handle that submits and cancels this queue's tasks as part of `transaction`."""
         return TaskQueueWithin(transaction, self)
 
-    def _manage(self, action: str, novelty: str | None = None, **query: object) -> bool:
+    def _manage(self, action: str, **query: object) -> bool:
         request = Request("POST", f"tasks/{action}{self.path}", query, accept=("not-found",))
-        request.novelty = novelty
         return write(self._link, request, is_ok)
 
     def _task(self, found: Any) -> Task[V]:

@@ -15,7 +15,7 @@ from .._core.updates import Turn
 from .._errors import Conflict, Unknown
 from .._measuring import TimedCall
 from .._records import Versioned
-from .._tagged import serialize
+from .._tagged import serialize, tag
 from .._time import Duration, limit, now
 from . import _bridge
 from ._grant import Fenceable
@@ -112,7 +112,8 @@ class Cell(Generic[V]):
         """Calls the application's function. Returns its result, and the encoding to store, if any."""
         original = None
         if old.is_ok:
-            original = Original(self.codec, old.as_tagged(old.json), self.handle.path, self.key)
+            stored = old.json if old.is_tagged else tag(old.json)
+            original = Original(self.codec, stored, self.handle.path, self.key)
         value = change(original.value if original else None)
         if value is None:
             self._check_none(is_harmless=original is None or original.value is None)

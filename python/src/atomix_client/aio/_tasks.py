@@ -370,11 +370,11 @@ class TaskQueue(Handle, Generic[V]):
         Returns:
             `True` if the task was canceled, or `False` if it is dead or not in the queue.
         """
-        return await self._manage("abort", "abort a task", id=id)
+        return await self._manage("abort", id=id)
 
     async def abort_by_key(self, key: str) -> bool:
         """Cancels the task with the deduplication key `key` like `abort`. Returns whether it existed."""
-        return await self._manage("abort", "abort a task", key=key)
+        return await self._manage("abort", key=key)
 
     async def run_now(self, id: int) -> bool:
         """Ends the delay or backoff of the task with the given `id`. It keeps its place in its group.
@@ -382,11 +382,11 @@ class TaskQueue(Handle, Generic[V]):
         Returns:
             `True` if the task is now due, or `False` if it is in progress, dead or not in the queue.
         """
-        return await self._manage("run-now", "run a task early", id=id)
+        return await self._manage("run-now", id=id)
 
     async def run_now_by_key(self, key: str) -> bool:
         """Makes the waiting task with the deduplication key `key` due, and returns whether there was one."""
-        return await self._manage("run-now", "run a task early", key=key)
+        return await self._manage("run-now", key=key)
 
     async def revive(self, id: int) -> bool:
         """Queues the dead task with the given `id` again, with a fresh set of attempts.
@@ -416,7 +416,6 @@ class TaskQueue(Handle, Generic[V]):
         ends a longer pause.
         """
         request = Request("POST", f"tasks/pause{self.path}", {"for_ms": milliseconds(seconds(duration))})
-        request.novelty = "pause a queue for a duration"
         await write(self._link, request, nothing)
 
     async def resumes_in(self) -> float | None:
@@ -466,9 +465,8 @@ class TaskQueue(Handle, Generic[V]):
         """Returns a handle that submits and cancels this queue's tasks as part of `transaction`."""
         return TaskQueueWithin(transaction, self)
 
-    async def _manage(self, action: str, novelty: str | None = None, **query: object) -> bool:
+    async def _manage(self, action: str, **query: object) -> bool:
         request = Request("POST", f"tasks/{action}{self.path}", query, accept=("not-found",))
-        request.novelty = novelty
         return await write(self._link, request, is_ok)
 
     def _task(self, found: Any) -> Task[V]:

@@ -69,7 +69,7 @@ class Transaction:
         self._link = link
         self._seen: list[Part] = []
         self._seen_at: int | None = None
-        """The version of a state in which all of `_seen` is true. A 0.1.6 server doesn't report one."""
+        """The version of a state in which all of `_seen` is true."""
         self._reading = _bridge.mutex()
         """Makes concurrent reads take turns, because each must be consistent with all of the others."""
         self._rows: dict[tuple[str, str, str | None], Any] = {}
@@ -78,8 +78,6 @@ class Transaction:
         """The net effect of the writes, by path and key. A write to a whole resource has no key."""
         self._originals: dict[tuple[str, str | None], Original[Any]] = {}
         """The values that were read and not removed since, by path and key."""
-        self._plain_reads: dict[tuple[str, str | None], Part] = {}
-        """For each value that a 0.1.6 server sent, a condition that fails if a `null` stood for infinity."""
         self._conditions: list[Part] = []
         self._effects: list[Part] = []
         self._untraced: dict[int, Part] = {}
@@ -190,12 +188,6 @@ class Transaction:
                 "to retry conflicts automatically"
             )
         condition = self._conditions[position - len(self._seen)]
-        if any(condition is it for it in self._plain_reads.values()):
-            return NotDone(
-                f"{condition['path']}: the server that sent this value is too old to keep its infinity or "
-                "NaN: upgrade it",
-                "needs-upgrade",
-            )
         is_fence = condition["op"] in _HELD.values()
         return Fenced(reply.detail, "fenced") if is_fence else Unmet(reply.detail, reply.code)
 
@@ -243,11 +235,8 @@ class Transaction:
     def _encode(self, place: Part, codec: Codec[V], value: V) -> Any:
         """Encodes a value. If the transaction has read its place, the parts that it didn't touch are kept."""
         data = codec.encode(value)
-        if (original := self._originals.get(at := (place["path"], _key_of(place)))) is None:
-            return data
-        if at in self._plain_reads:
-            self._require(self._plain_reads[at])
-        return original.merged_with(value, data)
+        original = self._originals.get((place["path"], _key_of(place)))
+        return data if original is None else original.merged_with(value, data)
 
     def _forget(self, place: Part) -> None:
         """Notes the removal of one key, or of everything at the path if `place` has no key."""
@@ -268,7 +257,7 @@ class Transaction:
             if new:
                 reply = await self._fetch([{"op": f"{kind} get", **place} for place in new.values()])
                 for (name, place), row in zip(new.items(), reply.json["read"], strict=True):
-                    self._rows[name] = self._note_read(kind, place, row, reply)
+                    self._rows[name] = self._note_read(kind, place, row)
         return [self._with_writes(self._rows[name], *name[1:]) for name in names]
 
     async def _fetch(self, reads: list[Part]) -> Reply:
@@ -288,20 +277,17 @@ class Transaction:
         self._seen_at = reply.read_version
         return reply
 
-    def _note_read(self, kind: str, place: Part, row: Any, reply: Reply) -> Any:
+    def _note_read(self, kind: str, place: Part, row: Any) -> Any:
         """Adds the condition that `row` is unchanged, and returns the row with a tagged value."""
         if row is None:
             self._seen.append({"op": f"{kind} absent", **place})
             return None
         if kind == "long":
-            number = untag(reply.as_tagged(row["value"]))
+            number = untag(row["value"])
             self._seen.append({"op": "long equals", **place, "value": number})
             return {"value": number}
         self._seen.append({"op": f"{kind} version", **place, "version": untag(row["version"])})
-        if not reply.is_tagged and "null" in dumps(row["value"]):
-            equals = {"op": f"{kind} equals", **place, "value": row["value"]}
-            self._plain_reads[place["path"], _key_of(place)] = equals
-        return {"value": reply.as_tagged(row["value"])}
+        return {"value": row["value"]}
 
     def _with_writes(self, row: Any, path: str, key: str | None) -> Any:
         writes = self._writes.get(path, {})
