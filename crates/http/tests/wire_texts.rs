@@ -24,7 +24,7 @@ async fn session(http: &Http) -> Http {
 #[tokio::test]
 async fn a_second_request_for_a_grant_with_other_parameters() {
     let world = World::new(1).await;
-    let holder = session(&world.http).await.with("user-agent", "atomix-client");
+    let holder = session(&world.http).await.with("idempotency-key", "k");
     holder.put("/v1/semaphores/holder/s?permits=3&count=1", "").await.ok();
     let reply = holder.put("/v1/semaphores/holder/s?permits=3&count=2", "").await;
     assert_says(&reply, "refused", "other parameters");

@@ -213,12 +213,9 @@ async fn a_rounded_token_names_no_task() {
     let reply = ask(address, &format!("POST /v1/tasks/cancel/t?id={}", 1u64 << 54), "", "").await;
     assert!(reply.contains("`id_text`"), "{reply}");
     for key in 0..2 {
-        let agent = ["atomix-client", "node"][key];
-        let headers =
-            format!("atomix-session: {session}\r\nidempotency-key: {key}\r\nuser-agent: {agent}\r\n");
+        let headers = format!("atomix-session: {session}\r\nidempotency-key: {key}\r\n");
         let task = checked(address, "POST /v1/tasks/take/t?wait_ms=30000", &headers, "").await;
-        // The Python package of 0.1.6 passes these fields on as they are, so it must still get numbers.
-        assert_eq!([task["task"].is_string(), task["token"].is_string()], [agent == "node"; 2], "{task}");
+        assert!(task["task"].is_string() && task["token"].is_string(), "{task}");
         let done = |token: &str| format!(r#"{{"then":[{{"op":"tasks done","path":"/t","token":{token}}}]}}"#);
         // Otherwise tokens would fall when an earlier release restores a backup.
         let [id, token] =
@@ -229,7 +226,7 @@ async fn a_rounded_token_names_no_task() {
             assert!(reply.contains("`token_text`"), "a rounded number names a task: {reply}");
         }
         // The Python package sends the exact number.
-        let exact = &task[["token", "token_text"][key]];
-        checked(address, "POST /v1/transactions", "", &done(&exact.to_string())).await;
+        let exact = [digits(&task["token"]), task["token_text"].to_string()];
+        checked(address, "POST /v1/transactions", "", &done(&exact[key])).await;
     }
 }

@@ -5,8 +5,7 @@ type RawJson = string;
 
 interface ClusterStatus {
   cluster: string | null;
-  /** Absent if a proxy forwarded the request to a server older than 0.1.6. */
-  name?: string | null;
+  name: string | null;
   leader: number | null;
   term: number;
   joint: boolean;

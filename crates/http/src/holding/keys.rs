@@ -8,7 +8,6 @@ use utoipa::IntoParams;
 use super::opening::random;
 use crate::problem::{Problem, Result};
 use crate::request::single;
-use crate::request::style::is_python_client;
 
 const KEY: HeaderName = HeaderName::from_static("idempotency-key");
 const KEY_BYTES: usize = 255;
@@ -40,8 +39,8 @@ impl<S: Send + Sync> FromRequestParts<S> for TakeKey {
 pub(super) struct ContenderKey {
     /// A unique string, such as a UUID, that makes this request safe to retry. If the session already holds
     /// the grant or is waiting for it, only a request with the same key succeeds.
-    #[param(rename = "Idempotency-Key", nullable = false, min_length = 1, max_length = 255)]
-    pub(super) key: Option<String>,
+    #[param(rename = "Idempotency-Key", value_type = Option<String>, nullable = false, min_length = 1, max_length = 255)]
+    pub(super) key: String,
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for ContenderKey {
@@ -49,13 +48,10 @@ impl<S: Send + Sync> FromRequestParts<S> for ContenderKey {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self> {
         let key = match single(&parts.headers, &KEY)? {
-            Some(key) if (1..=KEY_BYTES).contains(&key.len()) => Some(key.into()),
+            Some(key) if (1..=KEY_BYTES).contains(&key.len()) => key.into(),
             Some(_) => return Err(Problem::malformed("`Idempotency-Key` must have 1 to 255 bytes")),
-            // Version 0.1.6 of the Python package retries without a key. That is safe, because it never lets
-            // two callers request the same grant in one session.
-            None if is_python_client(&parts.headers) => None,
             // A request without a key is never a retry, so give it a key that no other request has.
-            None => Some(random()?.to_string()),
+            None => random()?.to_string(),
         };
         Ok(ContenderKey { key })
     }

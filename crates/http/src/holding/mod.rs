@@ -85,8 +85,7 @@ async fn contend(
     ContenderKey { key }: ContenderKey,
     wait_ms: Option<u64>,
 ) -> Result<Json<Grant>, Rejection> {
-    let grant =
-        request.acquire(path, &wanted, key.as_deref(), wait_ms).await.map_err(Rejection::of_request)?;
+    let grant = request.acquire(path, &wanted, Some(&key), wait_ms).await.map_err(Rejection::of_request)?;
     let held = || {
         Problem::new(
             Code::Held,

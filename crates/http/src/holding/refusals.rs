@@ -54,7 +54,7 @@ pub(super) fn too_many_grants(max: usize) -> Problem {
 pub(super) fn other_terms(path: &str) -> Problem {
     Problem::new(
         Code::Refused,
-        // Released Python clients match on "other parameters", so never reword it.
+        // The Python package of 0.2.0 matches on "other parameters", so never reword it.
         format!(
             "this session already requested {path} with other parameters: release it before requesting \
              it again"
@@ -66,7 +66,7 @@ pub(super) fn other_terms(path: &str) -> Problem {
 pub(super) fn key_used() -> Problem {
     Problem::new(
         Code::Refused,
-        // Released Python clients match on "Idempotency-Key", so never reword it.
+        // The Python package of 0.2.0 matches on "Idempotency-Key", so never reword it.
         "this `Idempotency-Key` was used for an earlier request whose item or task is no longer held: send \
          a new key to take the next item or task",
     )

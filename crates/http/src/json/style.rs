@@ -1,7 +1,7 @@
 //! The variant of JSON that the current request reads and writes.
 //!
-//! The style is stored in a task-local variable, so that every route that uses [`Data`](super::Data) or
-//! [`TaskNumber`](super::TaskNumber) follows it. Outside a request, the style is the default one.
+//! The style is stored in a task-local variable, so that every route that uses [`Data`](super::Data)
+//! follows it. Outside a request, the style is the default one.
 
 tokio::task_local! {
     static STYLE: Style;
@@ -13,8 +13,6 @@ pub(crate) struct Style {
     pub(crate) is_request_tagged: bool,
     /// Whether the keys and values in the response are tagged JSON.
     pub(crate) is_response_tagged: bool,
-    /// Whether the caller is known to parse integers of any size exactly.
-    pub(crate) has_exact_integers: bool,
 }
 
 impl Style {

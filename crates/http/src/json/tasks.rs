@@ -9,7 +9,7 @@ use utoipa::openapi::schema::{ObjectBuilder, Schema, SchemaType, Type};
 use utoipa::openapi::{KnownFormat, RefOr, SchemaFormat};
 use utoipa::{PartialSchema, ToSchema};
 
-use super::{MAX_EXACT, Style, milliseconds};
+use super::{MAX_EXACT, milliseconds};
 
 /// A task's ID or fencing token, which is written as a string if JavaScript would round it.
 #[derive(Clone, Copy, Debug)]
@@ -19,11 +19,7 @@ impl TaskNumber {
     /// Returns the JSON number or string.
     #[must_use]
     pub fn to_json(self) -> Any {
-        if self.0 <= MAX_EXACT || Style::current().has_exact_integers {
-            Any::Unsigned(self.0.into())
-        } else {
-            Any::Text(self.0.to_string())
-        }
+        if self.0 <= MAX_EXACT { Any::Unsigned(self.0.into()) } else { Any::Text(self.0.to_string()) }
     }
 }
 

@@ -26,7 +26,8 @@ struct ClusterStatus {
     /// The cluster's ID. `null` until the cluster has formed.
     #[schema(required)]
     cluster: Option<String>,
-    /// The cluster's name, or `null` if it has none. Servers before 0.1.6 omit this field.
+    /// The cluster's name, or `null` if it has none.
+    #[schema(required)]
     name: Option<String>,
     /// The leader of the most recent term that has one. `null` if none of the responding servers knows of a
     /// leader.

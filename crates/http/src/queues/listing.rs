@@ -107,7 +107,8 @@ struct TaskSchedule {
     #[schema(required)]
     last_tick_ms: Option<u64>,
     /// The next scheduled time in Unix milliseconds, or `null` if it is unknown. A task is only submitted at that
-    /// time if a client is running the schedule. Servers before 0.1.6 omit this field.
+    /// time if a client is running the schedule.
+    #[schema(required)]
     next_tick_ms: Option<u64>,
 }
 

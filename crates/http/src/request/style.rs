@@ -1,12 +1,10 @@
 //! Determines the [`Style`] of JSON that a request uses and asks for.
 //!
-//! There are two ways to ask for tags, because gateways without them must react differently. They reject an
-//! unknown query parameter, so they never store a tag as if it were an ordinary object. They ignore an
-//! unknown header, so a read still works, and the caller learns from the response which form it got.
+//! The query parameter asks for tags in both the request and the response. The header asks for them only in
+//! the response, so a caller can send it with every request and still write plain JSON.
 
 use axum::extract::Request;
-use axum::http::header::USER_AGENT;
-use axum::http::{HeaderMap, HeaderName, HeaderValue};
+use axum::http::{HeaderName, HeaderValue};
 use axum::response::Response;
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -50,11 +48,7 @@ pub(super) fn of(request: &Request) -> Result<Style> {
     if accepted.is_some_and(|form| !form.eq_ignore_ascii_case(TAGGED)) {
         return Err(Problem::malformed("`Atomix-Accept` must be `tagged`; omit the header for plain JSON"));
     }
-    Ok(Style {
-        is_request_tagged,
-        is_response_tagged: is_request_tagged || accepted.is_some(),
-        has_exact_integers: is_python_client(request.headers()),
-    })
+    Ok(Style { is_request_tagged, is_response_tagged: is_request_tagged || accepted.is_some() })
 }
 
 /// Tells the caller if the response uses tags.
@@ -63,11 +57,4 @@ pub(super) fn announce(style: Style, mut response: Response) -> Response {
         response.headers_mut().insert(FORM, HeaderValue::from_static(TAGGED));
     }
     response
-}
-
-/// Returns whether a request comes from our Python package. Either header is enough, because some proxies
-/// replace `User-Agent`.
-pub(crate) fn is_python_client(headers: &HeaderMap) -> bool {
-    let names = [USER_AGENT, HeaderName::from_static("x-requested-with")];
-    names.iter().any(|name| headers.get(name).is_some_and(|value| value == "atomix-client"))
 }

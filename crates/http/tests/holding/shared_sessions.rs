@@ -150,24 +150,12 @@ fn l31_a_withdrawn_waiter_does_not_share_the_grant_of_the_next_request() {
     });
 }
 
-#[test]
-fn a_request_without_a_key_is_a_retry_for_the_python_package_and_for_a_group() {
-    let rows = REQUESTS
-        .into_iter()
-        .flat_map(|(request, _)| [(request, "user-agent"), (request, "x-requested-with")]);
-    check_rows(rows, async |&(request, header)| {
-        let (_world, [first, second]) = handlers([None; 2]).await;
-        let [python, retry] = [&first, &second].map(|http| http.with(header, "atomix-client"));
-        assert_eq!(python.put(request, "").await.ok()["token"], retry.put(request, "").await.ok()["token"]);
-        assert_eq!(
-            retry.with("idempotency-key", "a").put(request, "").await.problem(),
-            (409, "already-held")
-        );
-
-        first.put("/v1/groups/members/g", json!({"data": 1})).await.ok();
-        second.put("/v1/groups/members/g", json!({"data": 2})).await.ok();
-        assert_eq!(first.get("/v1/groups/members/g").await.ok()["members"][0]["data"], 2);
-    });
+#[tokio::test(start_paused = true)]
+async fn a_request_without_a_key_is_a_retry_for_a_group() {
+    let (_world, [first, second]) = handlers([None; 2]).await;
+    first.put("/v1/groups/members/g", json!({"data": 1})).await.ok();
+    second.put("/v1/groups/members/g", json!({"data": 2})).await.ok();
+    assert_eq!(first.get("/v1/groups/members/g").await.ok()["members"][0]["data"], 2);
 }
 
 #[tokio::test(start_paused = true)]

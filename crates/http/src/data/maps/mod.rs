@@ -63,11 +63,9 @@ struct Put {
     #[param(minimum = 1)]
     ttl_ms: Option<u64>,
     /// Keeps the expiration time of an existing entry, in which case `ttl_ms` only applies to a new one.
-    /// Requires 0.2.0.
     keep_ttl: Option<bool>,
     /// Converts the new value to the types of the current one, such as bytes or 32-bit floats, and rejects it
-    /// if that is impossible. Combine this with `If-Match` to guard against concurrent writes. Requires
-    /// 0.1.6.
+    /// if that is impossible. Combine this with `If-Match` to guard against concurrent writes.
     keep_types: Option<bool>,
 }
 
