@@ -95,18 +95,18 @@ async fn a_schedule_shows_its_next_runs_in_its_own_time_zone() {
 }
 
 #[tokio::test]
-async fn a_stored_schedule_gets_a_warning_only_if_versions_disagree_about_it() {
+async fn a_stored_schedule_gets_a_warning_only_if_this_version_cannot_run_it() {
     let (_cluster, shell) = served().await;
     let cases = [
         ("0 9 * * 5#2L in UTC", Some("can't run the schedule")),
         ("0 9 * * 5LL in Europe/Berlin", Some("can't run the schedule")),
-        ("0 9 * * 5/2 in UTC", Some("write `5-7/2`")),
+        ("0 9 * * 5/2 in UTC", None),
         ("*/45 9 * * 5-7/2 in UTC", None),
         ("*/90 * * * * in UTC", None),
         ("every 60s", None),
     ];
     for (number, (times, warning)) in cases.into_iter().enumerate() {
-        // An import stores the schedule without parsing it, like the servers do for an older client.
+        // An import stores the schedule without parsing it.
         let path = format!("/t{number}");
         let record =
             json!({"type": "schedule", "path": path, "name": "n", "text": times, "covered": [[1, 2]]});

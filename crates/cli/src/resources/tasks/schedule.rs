@@ -112,23 +112,17 @@ pub(super) async fn forget(at: &At, name: &str) -> Result {
     ensure(was_known, format!("{} has no schedule `{}`", at.path, excerpt(name)))
 }
 
-/// Warns about stored schedules that this version of Atomix considers invalid, or may interpret differently
-/// from the client that runs them. Without a warning, the listing would show a missing or unexpected next run
-/// with no explanation.
+/// Warns about stored schedules that this version of Atomix considers invalid. Without a warning, the listing
+/// would show no next run and no explanation.
 pub(super) fn warn_of_stored(schedules: &[ScheduleInfo]) {
     for ScheduleInfo { name, times, .. } in schedules {
-        let about = |problem| format!("the schedule `{}`: {problem}", excerpt(name));
-        warnings::tell(problems(times).into_iter().map(about).collect());
-    }
-}
-
-fn problems(times: &str) -> Vec<String> {
-    match Schedule::from_stored(times) {
-        Ok(schedule) => schedule.upgrade_warnings(),
-        Err(error) => vec![format!(
-            "this version of Atomix can't run the schedule or compute its next tick, so the schedule \
-             only runs while a client that supports it is running: {error}"
-        )],
+        if let Err(error) = Schedule::from_stored(times) {
+            warnings::tell(vec![format!(
+                "the schedule `{}`: this version of Atomix can't run the schedule or compute its next tick, so \
+                 the schedule only runs while a client that supports it is running: {error}",
+                excerpt(name)
+            )]);
+        }
     }
 }
 

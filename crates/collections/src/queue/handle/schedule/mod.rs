@@ -226,18 +226,6 @@ impl Schedule {
         }
     }
 
-    /// Returns only the [warnings](Schedule::warnings) about steps that older clients may interpret
-    /// differently.
-    #[cfg(feature = "cron")]
-    #[doc(hidden)]
-    #[must_use]
-    pub fn upgrade_warnings(&self) -> Vec<String> {
-        match &self.times {
-            Times::Every(_) => Vec::new(),
-            Times::Cron(cron) => steps::upgrade_warnings(&cron.expression),
-        }
-    }
-
     /// Converts a span that ends at a tick (a scheduled time) to local time. Returns `None` if the schedule
     /// has no time zone, or if `Cron::local` can't convert the span.
     #[cfg_attr(not(feature = "cron"), expect(unused_variables, reason = "only cron has time zones"))]

@@ -48,15 +48,12 @@ const LATE_SUNDAY: usize = 7;
 /// Returns a warning for each misleading step in a valid expression. `interval_option` names the option with
 /// which the user can ask for a fixed interval instead.
 pub(super) fn warnings(expression: &str, interval_option: &str) -> Vec<String> {
-    steps(expression)
-        .filter_map(|step| step.sunday_warning().or_else(|| step.interval_warning(interval_option)))
-        .collect()
+    steps(expression).filter_map(|step| step.warning(interval_option)).collect()
 }
 
 /// Explains the first step in a well-formed expression that can never apply, if there is one.
 pub(super) fn unusable(expression: &str) -> Option<String> {
-    // A weekday step such as `5/2` has its own warning, because some versions continued it to Sunday.
-    let step = steps(expression).find(|step| step.never_applies() && step.sunday_warning().is_none())?;
+    let step = steps(expression).find(|step| step.never_applies() && !step.stops_before_sunday())?;
     let (text, name, start) = (brief(step.text), step.field.name, step.start);
     Some(format!(
         "the cron step `{text}` can never apply: the count starts over every {}, so it would match only \
@@ -64,11 +61,6 @@ pub(super) fn unusable(expression: &str) -> Option<String> {
          `--every`) instead of a cron expression",
         step.field.cycle
     ))
-}
-
-/// Returns a warning for each step in a valid expression that older clients may run on different days.
-pub(super) fn upgrade_warnings(expression: &str) -> Vec<String> {
-    steps(expression).filter_map(|step| step.sunday_warning()).collect()
 }
 
 fn steps(expression: &str) -> impl Iterator<Item = Step<'_>> {
@@ -89,8 +81,6 @@ struct Step<'a> {
     /// The end of the range, or `None` if the entry runs to the end of its field.
     end: Option<usize>,
     size: usize,
-    /// The text after the step size, such as `#L` in the weekday entry `5/2#L`.
-    suffix: &'a str,
 }
 
 impl<'a> Step<'a> {
@@ -100,7 +90,8 @@ impl<'a> Step<'a> {
             alias.map(|position| field.first + position).or_else(|| text.parse().ok())
         };
         let (range, step) = text.trim_start_matches('+').split_once('/')?;
-        let (size, suffix) = step.split_at(step.find(|c: char| !c.is_ascii_digit()).unwrap_or(step.len()));
+        // A suffix can follow the size, as in the weekday entry `5/2#L`.
+        let size = step.split(|c: char| !c.is_ascii_digit()).next()?;
         let (start, end) = match range.split_once('-') {
             None if ["*", "?", ""].contains(&range) => (field.first, None),
             None => (value(range)?, None),
@@ -110,7 +101,7 @@ impl<'a> Step<'a> {
                 (start, Some(if end < start { LATE_SUNDAY } else { end }))
             }
         };
-        Some(Step { field, text, start, end, size: size.parse().ok().filter(|size| *size > 0)?, suffix })
+        Some(Step { field, text, start, end, size: size.parse().ok().filter(|size| *size > 0)? })
     }
 
     /// Returns whether the step is too large to reach a second value. A step of exactly one cycle, such as
@@ -120,24 +111,17 @@ impl<'a> Step<'a> {
         size > end.unwrap_or(field.last).saturating_sub(start) && size != field.last - field.first + 1
     }
 
-    /// Warns about a weekday step such as `5/2`, which croner 5.1.0 to 5.1.2 continued to Sunday.
-    fn sunday_warning(&self) -> Option<String> {
-        let Step { field, start, end, size, suffix, .. } = *self;
-        let reached_sunday = *field == WEEKDAY
+    /// Returns whether this is a weekday step such as `5/2`, which would reach Sunday if it didn't stop at
+    /// Saturday. Such a step is valid, even if it matches only one day.
+    fn stops_before_sunday(&self) -> bool {
+        let Step { field, start, end, size, .. } = *self;
+        *field == WEEKDAY
             && end.is_none()
             && (1..LATE_SUNDAY).contains(&start)
-            && (LATE_SUNDAY - start).is_multiple_of(size);
-        reached_sunday.then(|| {
-            format!(
-                "the weekday step `{}` stops at Saturday, although Atomix 0.1.5 and older could also run it on \
-                 Sunday. To include Sunday, write `{start}-7/{size}{suffix}`; otherwise, list the weekdays that \
-                 you want",
-                brief(self.text)
-            )
-        })
+            && (LATE_SUNDAY - start).is_multiple_of(size)
     }
 
-    fn interval_warning(&self, interval_option: &str) -> Option<String> {
+    fn warning(&self, interval_option: &str) -> Option<String> {
         let Step { field, start, size, .. } = *self;
         let Field { name, units, cycle, .. } = field;
         let period = field.last - field.first + 1;
@@ -212,9 +196,9 @@ mod tests {
             ("0 */5 * * *", "hours 0, 5, 10, 15, 20."),
             ("0 0 */14 * *", "days 1, 15, 29."),
             ("0 0 */31 * *", "only day 1"),
-            ("0 0 * * 5/2", "write `5-7/2`"),
-            ("0 0 1 * +mon/1", "write `1-7/1`"),
-            ("0 0 0 ? * FRI/2#L", "write `5-7/2#L`"),
+            ("0 0 * * 5/2", "only weekday 5"),
+            ("0 0 1 * +mon/1", "weekdays 1, 2, ..., 6."),
+            ("0 0 0 ? * FRI/2#L", "only weekday 5"),
         ] {
             let warnings = warnings_of(expression);
             assert!(matches!(&warnings[..], [only] if only.contains(words)), "{expression}: {warnings:?}");
