@@ -86,12 +86,12 @@ async fn i5_a_client_rejects_an_old_server_and_says_what_to_do() {
         status(with_relays(Arc::new(network), &servers), &servers[0], Duration::from_secs(20)).await
     };
     ask(server_of_level(OLDEST_LEVEL).await).await.expect("a supported server");
-    for (level, version) in [(1, "a version before 0.1.4"), (7, "Atomix 0.1.4"), (8, "Atomix 0.1.5")] {
+    for (level, version) in [(1, "a version before 0.1.4"), (7, "Atomix 0.1.4"), (9, "Atomix 0.1.6")] {
         let network = server_of_level(level).await;
         let session = Client::connect(options(&["old"]), Arc::new(network.clone())).await;
         for error in [session.expect_err("no session"), ask(network).await.expect_err("no status")] {
             let text = error.to_string();
-            assert!(text.contains(version) && text.contains("0.1.6 or later"), "{text}");
+            assert!(text.contains(version) && text.contains("0.2.0 or later"), "{text}");
         }
     }
 }

@@ -54,10 +54,9 @@ pub struct Disks {
     /// The other members that are known to have persistent disks. The sender passes this on because a stopped
     /// member can't describe its own disk to a new server.
     pub lasting: Vec<ServerId>,
-    /// The sender's `mixed-disks` setting, which follows the other fields in the frame. `None` for a server
-    /// of version 0.1.6, which has no such setting.
+    /// The sender's `mixed-disks` setting, which follows the other fields in the frame.
     #[serde(skip)]
-    pub allows_mixed: Option<bool>,
+    pub allows_mixed: bool,
 }
 
 /// The response that a server without any data sends to a `Discover` request. Such servers use these
@@ -113,14 +112,14 @@ pub enum Message {
 impl Message {
     pub(crate) fn encode_in(&self, out: &mut FrameBuffer, group: GroupId) -> Bytes {
         let Message::Profile(_, Some(disks)) = self else { return out.frame(AUTOPILOT, group, self, &[]) };
-        out.frame(AUTOPILOT, group, &(self, disks), &[disks.allows_mixed.map(u8::from).as_slice()])
+        out.frame(AUTOPILOT, group, &(self, disks), &[&[u8::from(disks.allows_mixed)]])
     }
 
     /// Reads the disk information that follows a profile in the `rest` of the header and in the `tail`. It is
     /// ignored if it lists too many members.
     pub(crate) fn with_disks(self, rest: &Bytes, tail: &[u8]) -> Self {
         let Message::Profile(profile, _) = self else { return self };
-        let allows_mixed = tail.first().map(|setting| *setting != 0);
+        let allows_mixed = tail.first().is_some_and(|setting| *setting != 0);
         let disks = codec::take_from_bytes(rest).ok().map(|(disks, _)| Disks { allows_mixed, ..disks });
         Message::Profile(profile, disks.filter(|disks| disks.lasting.len() <= limits::MEMBERS))
     }
@@ -153,7 +152,7 @@ mod tests {
     fn a_list_of_too_many_disks_is_ignored() {
         let profile = Profile { voters: 3, zone: "z".into(), intent: Intent::Stay };
         let lasting = alloc::vec![ServerId(7); limits::MEMBERS + 1];
-        let long = frame(profile.clone(), Some(Disks { is_ephemeral: true, lasting, allows_mixed: None }));
+        let long = frame(profile.clone(), Some(Disks { is_ephemeral: true, lasting, allows_mixed: false }));
         assert_eq!(Frame::decode(&long.encode(GroupId::DEFAULT)), Ok(frame(profile, None)));
     }
 

@@ -21,7 +21,7 @@ pub const VERSIONS: (u16, u16) = (1, 1);
 pub const FEATURE_LEVEL: u32 = 10;
 
 /// The lowest feature level that this version accepts from a server or client.
-pub const OLDEST_LEVEL: u32 = 9;
+pub const OLDEST_LEVEL: u32 = 10;
 
 /// The role that the sender of a handshake has on the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -49,7 +49,7 @@ pub struct Setup {
     #[serde(skip)]
     pub sides: BTreeMap<String, Vec<Vec<ServerId>>>,
     /// The stopped voters that haven't been replaced because the replacement needs a persistent disk and no
-    /// such member is available. Servers older than 0.1.6 send none.
+    /// such member is available.
     #[doc(hidden)]
     #[serde(skip)]
     pub held_votes: Vec<ServerId>,

@@ -19,9 +19,9 @@ fn oldest() -> &'static str {
 pub fn server(hello: &Hello) -> String {
     let (theirs, oldest) = (Release::at_level(hello.feature_level).version, oldest());
     format!(
-        "Atomix {theirs} is too old for {OWN}, which needs {oldest} or later. Upgrade the older servers to \
-         {oldest} first, one at a time. You can also stop all servers and start them on {OWN}, but that \
-         loses the data on ephemeral disks"
+        "Atomix {theirs} is too old for {OWN}, which needs {oldest} or later. First upgrade the older servers \
+         to {oldest}, as the manual's Upgrades page describes. Or stop all servers and start them on {OWN}, \
+         but that loses the data on ephemeral disks"
     )
 }
 
@@ -42,7 +42,7 @@ pub fn silent_server() -> String {
     let oldest = oldest();
     format!(
         "the server closed the connection without a handshake. If it runs a version before 0.1.4, upgrade \
-         it to {oldest} first, because Atomix {OWN} needs {oldest} or later"
+         it first, because Atomix {OWN} needs {oldest} or later"
     )
 }
 
@@ -53,12 +53,12 @@ mod tests {
 
     #[test]
     fn a_rejection_names_both_versions_and_fits_older_servers() {
-        let releases = [(1, "0.1.0"), (3, "0.1.1"), (5, "0.1.2"), (6, "0.1.3"), (7, "0.1.4"), (8, "0.1.5")];
-        for (feature_level, version) in releases {
+        for (patch, feature_level) in [1, 3, 5, 6, 7, 8, 9].into_iter().enumerate() {
+            let version = &*format!("0.1.{patch}");
             let hello = Hello { feature_level, ..Hello::of_client(None, BootNonce(0)) };
             assert!(hello.is_too_old());
             for text in [server(&hello), client(&hello)] {
-                assert!([version, OWN, "0.1.6 or later"].iter().all(|part| text.contains(part)), "{text}");
+                assert!([version, OWN, "0.2.0 or later"].iter().all(|part| text.contains(part)), "{text}");
                 assert!(text.len() <= 256 && !text.contains("; "), "{text}");
             }
         }

@@ -49,7 +49,7 @@ async fn a_server_of_an_earlier_release_is_named_and_is_not_taken_for_healthy() 
     let doctor = Doctor::new(Arc::new(route), servers.cluster.addresses()).host(servers.cluster.host());
     let report = doctor.examine().await.expect("a report");
     let is_named = |finding: &atomix::doctor::Finding| {
-        finding.problem.contains("127.0.0.1:8702") && finding.problem.contains("Atomix 0.1.5 is too old")
+        finding.problem.contains("127.0.0.1:8702") && finding.problem.contains("Atomix 0.1.6 is too old")
     };
     assert!(report.findings.iter().any(is_named), "{:#?}", report.findings);
 }

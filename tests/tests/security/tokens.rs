@@ -117,7 +117,7 @@ async fn a_server_that_is_too_old_for_the_probe_gets_no_token() -> Test {
         Ok::<_, TransportError>(first)
     };
     let (connected, _) = tokio::join!(transport.connect(SERVER), earlier_server);
-    assert!(connected.expect_err("rejected").to_string().contains("0.1.6 or later"));
+    assert!(connected.expect_err("rejected").to_string().contains("0.2.0 or later"));
     assert!(!network.has_carried(&token));
     Ok(())
 }

@@ -232,8 +232,8 @@ mod coordination {
         ///
         /// # Errors
         /// Fails if the rate is [invalid](Rate::check), and for the same reasons as [`Atomix::get`]. During
-        /// an upgrade from 0.1.6, it fails with [`UnknownKind`](crate::ResourceError::UnknownKind) until the
-        /// upgrade is finished.
+        /// an upgrade from a version before 0.2.0, it fails with
+        /// [`UnknownKind`](crate::ResourceError::UnknownKind) until the upgrade is finished.
         pub async fn rate_limiter(&self, path: &str, rate: Rate) -> Result<DistributedRateLimiter, Error> {
             rate.check(1)?;
             Ok(self.get::<DistributedRateLimiter>(path).await?.with_rate(rate))

@@ -81,7 +81,7 @@ fn replace_denial(failure: Failure, words: &str) -> Failure {
 
 /// If an access denial doesn't say which permission the command needs at which path, adds those details.
 ///
-/// Servers don't provide these details to a client that has no rules, and older servers never provide them.
+/// Servers don't provide these details to a client that has no rules.
 pub(crate) fn of_command(failure: Failure) -> Failure {
     let Some(rule) = needed_rule() else { return failure };
     replace_denial(failure, &format!("no rule allows this request: {rule}; {NAME}"))

@@ -1,9 +1,9 @@
 //! Tells other servers about this server's doubt, and tracks which of them have one (S13).
 //!
-//! A server announces its doubt as a record among its levels, which 0.1.6 ignores. A vote can travel over a
-//! connection that either end opened, so the announcement precedes Raft's messages on both.
+//! A server announces its doubt as a record among its levels. A vote can travel over a connection that either
+//! end opened, so the announcement precedes Raft's messages on both.
 
-use atomix_protocol::feature::{Feature, Record};
+use atomix_protocol::feature::Record;
 use atomix_protocol::{LinkId, ServerId, limits};
 
 use crate::admission::default_quota;
@@ -17,14 +17,10 @@ pub(crate) fn announced() -> String {
 
 /// Announces this server's levels, including its doubt, on a connection to a member.
 pub(crate) fn announce(node: &mut Node, id: LinkId) {
-    let Some(link) = node.links.link(id) else { return };
-    // 0.1.6 accepts an announcement only from the server that opened the connection.
-    if link.dialed.is_some() || link.feature_level >= Feature::DefaultQuota.since().handshake_level {
-        let (options, has_doubt) = (&node.options, node.doubt.is_some());
-        let frame =
-            node.levels.announcement(options.program, options.hold, default_quota::of(options), has_doubt);
-        node.send(id, &frame);
-    }
+    let (options, has_doubt) = (&node.options, node.doubt.is_some());
+    let frame =
+        node.levels.announcement(options.program, options.hold, default_quota::of(options), has_doubt);
+    node.send(id, &frame);
 }
 
 /// Tells all connected members that this server has gained or dropped a doubt.

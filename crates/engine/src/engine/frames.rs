@@ -166,8 +166,7 @@ impl Engine {
             (LinkStage::Peer(_), true, Message::Release) => self.autopilot.on_release(),
             (LinkStage::Forming(_), false, Message::Profile(_, disks)) => {
                 link.has_profile = true;
-                link.avoids_persistent =
-                    disks.is_some_and(|it| it.is_ephemeral && it.allows_mixed == Some(false));
+                link.avoids_persistent = disks.is_some_and(|it| it.is_ephemeral && !it.allows_mixed);
             }
             (LinkStage::Forming(_), true, Message::AllPersistent) => self.forming.on_all_persistent(node),
             (LinkStage::Forming(_), false, Message::Discover(requester)) => {

@@ -22,7 +22,7 @@ impl Node {
         let members = self.configuration().into_iter().flat_map(|configuration| &configuration.members);
         let others = members.map(|member| member.id).filter(|member| Some(*member) != self.server());
         let lasting = others.filter(|member| self.disk_of(*member) == Disk::Persistent).collect();
-        let allows_mixed = self.options.autopilot.as_ref().map(|settings| settings.mixed_disks);
+        let allows_mixed = self.options.autopilot.as_ref().is_some_and(|settings| settings.mixed_disks);
         let disks = Disks { is_ephemeral: self.has_ephemeral_disk(), lasting, allows_mixed };
         self.send_autopilot(id, Message::Profile(profile, Some(disks)));
     }
@@ -45,7 +45,7 @@ impl Node {
     pub(crate) fn note_disks(&mut self, from: ServerId, disks: Option<Disks>) {
         let Some(Disks { is_ephemeral, lasting, allows_mixed }) = disks else { return };
         self.note_disk(from, if is_ephemeral { Disk::Ephemeral } else { Disk::Persistent });
-        if is_ephemeral && allows_mixed != Some(true) && self.roster.disks.contains_key(&from) {
+        if is_ephemeral && !allows_mixed && self.roster.disks.contains_key(&from) {
             self.roster.undeclared_ephemeral.insert(from);
         } else {
             self.roster.undeclared_ephemeral.remove(&from);

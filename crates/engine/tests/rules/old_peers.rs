@@ -17,7 +17,7 @@ const OLD: u32 = 7;
 const LONG: Duration = Duration::from_secs(40);
 
 fn names_versions(text: &str) -> bool {
-    ["0.1.4", env!("CARGO_PKG_VERSION"), "0.1.6 or later"].iter().all(|part| text.contains(part))
+    ["0.1.4", env!("CARGO_PKG_VERSION"), "0.2.0 or later"].iter().all(|part| text.contains(part))
 }
 
 fn restart(world: &mut World, server: usize, feature_level: Option<u32>) {

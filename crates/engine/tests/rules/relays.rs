@@ -511,7 +511,7 @@ fn i5_an_old_client_is_rejected_also_through_a_relay() {
         let link = rig.introduced(None, None, "far:7");
         rig.hear(link, &Frame::Hello(Hello { feature_level, ..client(None) }));
         let is_rejected =
-            matches!(rig.last_frame(link), Frame::Refusal(refusal) if refusal.detail.contains("0.1.5"));
+            matches!(rig.last_frame(link), Frame::Refusal(refusal) if refusal.detail.contains("0.1.6"));
         assert_eq!((is_rejected, rig.is_closed(link)), (feature_level < OLDEST_LEVEL, is_rejected));
     }
 }
@@ -521,5 +521,5 @@ fn i5_an_empty_server_rejects_an_old_relay() {
     let mut rig = SingleServer::empty(3);
     let link = rig.accept();
     rig.hear(link, &Frame::RelayHello(Hello { feature_level: OLDEST_LEVEL - 1, ..peer(2) }));
-    assert!(matches!(rig.last_frame(link), Frame::Refusal(refusal) if refusal.detail.contains("0.1.5")));
+    assert!(matches!(rig.last_frame(link), Frame::Refusal(refusal) if refusal.detail.contains("0.1.6")));
 }

@@ -221,7 +221,7 @@ fn m2_a_server_of_an_earlier_version_can_not_join() {
             NewMember { incarnation, peer_address, client_address, kind: MemberKind::Voter, priority: 0 };
         let (_, heard) =
             world.exchange(None, &[Frame::Hello(hello), Frame::Bootstrap(BootstrapMessage::Join(joining))]);
-        let is_refusal = |frame: &Frame| matches!(frame, Frame::Refusal(it) if it.reason == RefusalReason::Version && it.detail.contains("0.1.6"));
+        let is_refusal = |frame: &Frame| matches!(frame, Frame::Refusal(it) if it.reason == RefusalReason::Version && it.detail.contains("0.2.0 or later"));
         assert_eq!(heard.iter().any(is_refusal), members == 3, "{heard:?}");
         world.run(WHILE);
         assert_eq!(world.status(0).members.len(), members);

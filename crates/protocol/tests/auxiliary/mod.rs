@@ -68,8 +68,8 @@ fn autopilot() -> [Message; 8] {
         Discovery { address: "a".into(), voters: 5, expects_cluster: true, known: vec!["b".into()] };
     [
         Message::Profile(profile(Intent::Leave), None),
-        Message::Profile(profile(Intent::Stay), disks(None)),
-        Message::Profile(profile(Intent::Stay), disks(Some(false))),
+        Message::Profile(profile(Intent::Stay), disks(true)),
+        Message::Profile(profile(Intent::Stay), disks(false)),
         Message::Release,
         Message::Discover("a".into()),
         Message::Discovered(discovery),

@@ -144,14 +144,10 @@ impl System {
                 } else {
                     command.args(["--bootstrap", &members.join(",")]);
                 }
-                match self.kind {
-                    Kind::Secure => {
-                        command.args(security::server_flags(security::FLAGS, &members[member], folder)?)
-                    }
-                    Kind::Threads => command.arg("--socket-threads=2"),
-                    // The default of 0.1.2 leaves no room for 10,000 sessions beside the other members.
-                    _ => command.arg("--max-connections=12000"),
-                };
+                if matches!(self.kind, Kind::Secure) {
+                    command.args(security::server_flags(security::FLAGS, &members[member], folder)?);
+                }
+                command.args(matches!(self.kind, Kind::Threads).then_some("--socket-threads=2"));
                 if self.has_http {
                     command.args(["--http", &address(own.http)]);
                 }

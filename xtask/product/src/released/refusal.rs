@@ -7,7 +7,7 @@ use std::time::Duration;
 use atomix::Status;
 use atomix_cli::cluster::{Cluster, free_addresses, until};
 use atomix_protocol::feature::Release as Version;
-use atomix_protocol::handshake::{FEATURE_LEVEL, OLDEST_LEVEL};
+use atomix_protocol::handshake::OLDEST_LEVEL;
 use rustix::process::Signal;
 use tokio::process::Child;
 use tokio::time::sleep;
@@ -18,9 +18,11 @@ use super::{old, programs};
 use crate::server::{self, atomix, finish};
 use crate::task::{Context as _, End, Result};
 
-/// The first release can't report its cluster name, show a rejection or use a relay. The other one can.
+/// The first release can't report its cluster name, show a rejection or use a relay. The others can.
 const FIRST: &str = "0.1.0";
-const REJECTED: [&str; 2] = [FIRST, "0.1.4"];
+/// The newest rejected release. The oldest supported release still accepts its clients, and relays them.
+const LAST: &str = "0.1.6";
+const REJECTED: [&str; 3] = [FIRST, "0.1.4", LAST];
 const MAP: &str = "/refusal";
 /// How long empty servers are watched. This is longer than an old member's last call holds them back.
 const WATCH: Duration = Duration::from_secs(15);
@@ -62,8 +64,8 @@ pub(super) async fn run() -> Result<End> {
 
 impl Binaries<'_> {
     fn explains(&self, text: &str) -> bool {
-        let [new, oldest] = [FEATURE_LEVEL, OLDEST_LEVEL].map(|level| Version::at_level(level).version);
-        [self.version, new, oldest].iter().all(|version| text.contains(version))
+        let oldest = Version::at_level(OLDEST_LEVEL).version;
+        [self.version, env!("CARGO_PKG_VERSION"), oldest].iter().all(|version| text.contains(version))
     }
 
     /// Starts three old servers, and writes the key `first`.
@@ -184,7 +186,7 @@ impl Binaries<'_> {
         ensure!(is_explained, "the new client doesn't say why: {by_new}");
         old_cluster.stop().await?;
 
-        // The leader is new. The follower runs a release that still accepts old clients, and relays them.
+        // The leader is new. The follower runs a release that still accepts and relays the clients of `LAST`.
         let mut cluster = Cluster::prepare(self.new, 2, &[])?;
         let addresses = cluster.addresses();
         cluster.start_server(0)?;
@@ -203,7 +205,7 @@ impl Binaries<'_> {
         let relays = relayed_connections(&addresses[1]).await?;
         put(self.old, &addresses[1..], "key").await?.ok_or("an old client was served through a relay")?;
         let was_relayed = relayed_connections(&addresses[1]).await? > relays;
-        ensure!(was_relayed || self.version == FIRST, "the old client didn't try a relay");
+        ensure!(was_relayed || self.version != LAST, "the old client didn't try a relay");
         let log = fs::read_to_string(cluster.log(0))?;
         let warnings = log.lines().filter(|line| line.contains("a client at") && self.explains(line));
         ensure!(warnings.count() == 1, "the rejection isn't logged once: {log}");

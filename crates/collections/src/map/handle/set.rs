@@ -88,7 +88,7 @@ assert_eq!(map.get_and_put("a", &2).await?, Some(1));
     fn submit_set(&self, key: Bytes, value: Bytes) -> WriteFuture<()> {
         match &self.backend {
             // `Set` can't preserve a deadline. Also avoid it for a request with an idempotency key, because a
-            // retry must use the same operation, and may come from a 0.1.6 client, which sends `Write`.
+            // retry must use the same operation, and may come from a 0.2.0 client, which sends `Write`.
             MapBackend::Table(table) if !self.lifetime.keeps_deadline && !table.is_keyed() => {
                 sent(table, self.fence, Set { key, value, keep_ms: self.lifetime.keep_ms }, |done| done)
             }

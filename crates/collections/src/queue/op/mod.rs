@@ -187,8 +187,8 @@ operations! {
 }
 
 impl Leave {
-    /// The command with which a worker announces that it is shutting down. Workers of version 0.1.6 send it
-    /// too, and servers of that version ignore it.
+    /// The command with which a worker announces that it is shutting down. It has no effect until the
+    /// `TaskControl` feature is enabled.
     pub(super) const STOPPING: Leave = Leave { request: Sequence::ZERO, because: Returned::GivenBack };
 }
 

@@ -6,7 +6,7 @@ use super::*;
 /// The possible combinations of disk type and intent. A server with an ephemeral disk leaves instead of
 /// stopping, so a server that announces a stop is known to have a persistent disk.
 pub(super) const ALL_DISKS: &[&str] = &["", "stop", "leave", "E", "E:leave", "?", "?:leave"];
-/// Like `ALL_DISKS`, but without servers older than 0.1.5, which don't report their disk type.
+/// Like `ALL_DISKS`, but without servers whose disk type is unknown.
 pub(super) const KNOWN_DISKS: &[&str] = &["", "stop", "leave", "E", "E:leave"];
 
 /// The conditions, other than disk type and intent, that the leader can observe in a member. For each
