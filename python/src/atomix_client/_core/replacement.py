@@ -60,7 +60,7 @@ class Replacement:
             try:
                 return await put(keeps_ttl=True)
             except NotDone as error:
-                # A cluster can't keep a TTL until it has finished its upgrade from a version before 0.2.0.
+                # A cluster that is holding its upgrade from an early release can't keep a TTL yet.
                 if error.code != "needs-upgrade" or await self._expires():
                     raise
         return await put(keeps_ttl=False)
