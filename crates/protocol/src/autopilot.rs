@@ -116,10 +116,14 @@ impl Message {
     }
 
     /// Reads the disk information that follows a profile in the `rest` of the header and in the `tail`. It is
-    /// ignored if it lists too many members.
+    /// ignored if it is malformed or lists too many members.
     pub(crate) fn with_disks(self, rest: &Bytes, tail: &[u8]) -> Self {
         let Message::Profile(profile, _) = self else { return self };
-        let allows_mixed = tail.first().is_some_and(|setting| *setting != 0);
+        let allows_mixed = match tail.first() {
+            Some(0) => false,
+            Some(1) => true,
+            _ => return Message::Profile(profile, None),
+        };
         let disks = codec::take_from_bytes(rest).ok().map(|(disks, _)| Disks { allows_mixed, ..disks });
         Message::Profile(profile, disks.filter(|disks| disks.lasting.len() <= limits::MEMBERS))
     }
