@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 
 import pytest
 
-from atomix_client import NotDone, Unavailable
+from atomix_client import Unavailable
 from atomix_client.aio import Client
 from tests.support.relay import Relay
 from tests.support.servers import WAIT
@@ -77,19 +77,3 @@ async def test_a_response_in_plain_json_is_never_used(atomix: Client, relay: Rel
             await value.get()
         with pytest.raises(Unavailable, match="tagged JSON"):
             await value.watch()
-
-
-async def test_an_update_works_in_a_cluster_that_cannot_keep_a_ttl_yet(relay: Relay, path: str) -> None:
-    problem = b'{"code":"needs-upgrade","effect":"not-done","detail":"the upgrade is on hold"}'
-    async with Client(relay.url) as far:
-        lasting, expiring = far.value(f"{path}/lasting", int), far.value(f"{path}/expiring", int)
-        await lasting.set(1)
-        await expiring.set(1, ttl=3600)
-        relay.own_response = b"HTTP/1.1 501 Not Implemented\r\nConnection: close\r\n\r\n" + problem
-        relay.own_prefix = f"PUT /v1/values/value{lasting.path}?keep_ttl".encode()
-        assert await lasting.update(lambda _: 2) == await lasting.get() == 2
-        assert any(request.startswith(relay.own_prefix) for request in relay.requests)
-        relay.own_prefix = f"PUT /v1/values/value{expiring.path}?keep_ttl".encode()
-        with pytest.raises(NotDone, match="on hold"):
-            await expiring.update(lambda _: 2)
-        assert await expiring.get() == 1

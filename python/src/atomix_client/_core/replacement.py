@@ -4,7 +4,7 @@ import copy
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from .._errors import Fenced, NotDone
+from .._errors import Fenced
 from .._tagged import Verbatim
 from .link import Link
 from .protection import FENCE, Protection, grant_scopes
@@ -22,7 +22,7 @@ class Replacement:
     def __init__(
         self,
         link: Link,
-        routes: tuple[str, str],
+        route: str,
         path: str,
         query: Mapping[str, Any],
         *,
@@ -31,7 +31,7 @@ class Replacement:
     ) -> None:
         self.transport = link.local.transport
         self._link = link
-        self._route, self._ttl_route = (route + path for route in routes)
+        self._route = route + path
         self._query = query
         self._ttl_ms = ttl_ms
         self._fence = fence
@@ -41,7 +41,7 @@ class Replacement:
         """Equal for the callers that one write can serve. The block of a grant protects only its own."""
 
     async def read(self) -> Reply:
-        return await self._find(self._route)
+        return await self.transport.call(Request("GET", self._route, self._query, accept=("not-found",)))
 
     async def write(self, old: Reply, new: Reply, check: Callable[[Request], None]) -> bool:
         """Stores the value in `new`, or returns `False` if the entry has changed since `old` was read.
@@ -50,20 +50,10 @@ class Replacement:
         """
         data = Verbatim(new.json) if new.is_tagged else new.json
         headers = self._fence | unchanged(old.version if old.is_ok else None)
-
-        async def put(keeps_ttl: bool) -> bool:
-            query = {**self._query, "ttl_ms": self._ttl_ms, "keep_ttl": keeps_ttl or None}
-            request = Request("PUT", self._route, query, data, headers=headers, accept=("condition-failed",))
-            return (await self._send(request, check)).is_ok
-
-        if old.is_ok and self._ttl_ms is None:
-            try:
-                return await put(keeps_ttl=True)
-            except NotDone as error:
-                # A cluster that is holding its upgrade from an early release can't keep a TTL yet.
-                if error.code != "needs-upgrade" or await self._expires():
-                    raise
-        return await put(keeps_ttl=False)
+        keeps_ttl = old.is_ok and self._ttl_ms is None
+        query = {**self._query, "ttl_ms": self._ttl_ms, "keep_ttl": keeps_ttl or None}
+        request = Request("PUT", self._route, query, data, headers=headers, accept=("condition-failed",))
+        return (await self._send(request, check)).is_ok
 
     def adopt(self, shared: Request) -> Request:
         """Copies a write that served several callers, so that this one can pass it to `Client.retry`."""
@@ -90,10 +80,3 @@ class Replacement:
             return await self.transport.call(request.keyed())
         finally:
             request.check = protection.check
-
-    async def _find(self, route: str) -> Reply:
-        return await self.transport.call(Request("GET", route, self._query, accept=("not-found",)))
-
-    async def _expires(self) -> bool:
-        reply = await self._find(self._ttl_route)
-        return reply.is_ok and reply.data["ttl_ms"] is not None

@@ -53,9 +53,9 @@ class Cell(Generic[V]):
         return await self._change("DELETE", self.route, {} if version is None else unchanged(version))
 
     async def update(self, change: Callable[[V | None], V], ttl: Duration | None) -> V:
-        link, path, routes = self.handle._link, self.handle.path, (self.route, self.ttl_route)
+        link, path = self.handle._link, self.handle.path
         entry = Replacement(
-            link, routes, path, self.query, ttl_ms=limit("ttl", ttl), fence=self.handle._fence()
+            link, self.route, path, self.query, ttl_ms=limit("ttl", ttl), fence=self.handle._fence()
         )
         deadline = now() + link.settings.timeout
         pauses = backoff()
