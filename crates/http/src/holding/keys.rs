@@ -39,7 +39,8 @@ impl<S: Send + Sync> FromRequestParts<S> for TakeKey {
 pub(super) struct ContenderKey {
     /// A unique string, such as a UUID, that makes this request safe to retry. If the session already holds
     /// the grant or is waiting for it, only a request with the same key succeeds.
-    #[param(rename = "Idempotency-Key", value_type = Option<String>, nullable = false, min_length = 1, max_length = 255)]
+    #[param(rename = "Idempotency-Key", value_type = Option<String>, nullable = false,
+        min_length = 1, max_length = 255)]
     pub(super) key: String,
 }
 
