@@ -25,7 +25,11 @@ struct Running {
 
 impl Running {
     fn on(disk: Box<dyn Disk>) -> Running {
-        let mut storage = FileStorage::open(disk, FileOptions { segment_bytes: SEGMENT }).unwrap();
+        Running::with_segments(disk, SEGMENT)
+    }
+
+    fn with_segments(disk: Box<dyn Disk>, segment_bytes: u64) -> Running {
+        let mut storage = FileStorage::open(disk, FileOptions { segment_bytes }).unwrap();
         storage.recover(&mut |_| ()).unwrap();
         let mut running = Running { storage, model: Model::default() };
         steps().iter().for_each(|step| running.run(step));
@@ -53,9 +57,13 @@ impl Running {
 
 /// Scrubs all files in small steps. Returns the bytes that were read.
 fn pass(reader: &mut dyn StorageReader) -> Result<u64, StorageError> {
+    pass_in_steps(reader, 200)
+}
+
+fn pass_in_steps(reader: &mut dyn StorageReader, step: u64) -> Result<u64, StorageError> {
     let mut total = 0;
     loop {
-        match reader.scrub(200)?.unwrap() {
+        match reader.scrub(step)?.unwrap() {
             0 => return Ok(total),
             read => total += read,
         }
@@ -97,6 +105,31 @@ fn d11_the_scrub_finds_each_flipped_byte_that_a_start_would_find() {
         assert!(found > image.used(&name) * 9 / 10, "{found} in {name}");
     }
     assert!(!running.finds_damage());
+}
+
+/// A start searches the unused end of a segment for records, so a bad sector there would make it fail.
+#[test]
+fn d11_the_scrub_reads_each_segment_up_to_its_last_byte() {
+    // The scrub needs several reads for the large segment, even if its step has no limit.
+    for (segment_bytes, step) in [(SEGMENT, 1), (SEGMENT, 200), (SEGMENT, u64::MAX), (3 << 20, u64::MAX)] {
+        let disk = CrashDisk::new(Image::default());
+        let mut running = Running::with_segments(Box::new(disk.clone()), segment_bytes);
+        let mut reader = running.storage.reader().unwrap();
+        pass_in_steps(&mut *reader, step).unwrap();
+        let (image, mut reads) = (disk.image(), disk.take_uncached_reads());
+        reads.sort_by_key(|(_, part)| part.start);
+        for name in image.named("log-") {
+            let length = image.file(&name).len();
+            let parts = reads.iter().filter(|(file, _)| *file == name).map(|(_, part)| part);
+            let unread = parts.fold(0, |end, part| if part.start <= end { end.max(part.end) } else { end });
+            assert_eq!(unread, length, "the scrub skips a part of {name} in steps of {step}");
+
+            disk.make_unreadable(&name, length - 1);
+            let scrubbed = pass_in_steps(&mut *reader, step);
+            let is_reported = scrubbed.is_err_and(|error| error.to_string().contains(&name));
+            assert!(is_reported, "the scrub ignores a bad sector at the end of {name} in steps of {step}");
+        }
+    }
 }
 
 /// The process may end anywhere. Then the start has all acknowledged entries, or withholds its vote.

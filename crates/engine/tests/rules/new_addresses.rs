@@ -202,6 +202,24 @@ fn i8_a_voter_that_needs_the_old_address_keeps_it_even_if_the_leader_cannot_use_
 }
 
 #[test]
+fn i8_any_voter_that_needs_the_old_address_keeps_it_although_others_reach_neither() {
+    for dependent in 0..3 {
+        let mut world = World::formed(5);
+        let (leader, renamed, _) = roles(&mut world);
+        world.servers[leader].unresolved.insert(old(renamed));
+        let others = (0..5).filter(|server| ![leader, renamed].contains(server));
+        for (position, other) in others.enumerate() {
+            world.servers[other].unresolved.insert(new(renamed));
+            if position != dependent {
+                world.servers[other].unresolved.insert(old(renamed));
+            }
+        }
+        rename(&mut world, renamed);
+        assert_kept(&mut world, renamed, "can't connect");
+    }
+}
+
+#[test]
 fn i8_the_leader_forgets_an_address_that_is_no_longer_advertised() {
     let mut world = World::formed(3);
     let (leader, renamed, _) = roles(&mut world);

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
 use atomix_storage::{Recovered, Storage, StorageError};
@@ -203,6 +204,10 @@ struct State {
     /// Writes before a failed sync. Operating systems then treat these pages as written: reads return them,
     /// but no later sync writes them.
     given_up: Vec<usize>,
+    /// The file and the offset of a byte that the device can't read.
+    unreadable: Option<(String, usize)>,
+    /// The parts of files that were read from the device, and not from the cache.
+    uncached_reads: Vec<(String, Range<usize>)>,
 }
 
 impl CrashDisk {
@@ -219,6 +224,8 @@ impl CrashDisk {
             prepares: false,
             prepared: None,
             given_up: Vec::new(),
+            unreadable: None,
+            uncached_reads: Vec::new(),
         };
         CrashDisk { state: Arc::new(Mutex::new(state)) }
     }
@@ -231,6 +238,16 @@ impl CrashDisk {
     /// Like [`CrashDisk::fail`]. If the operation is a write, this many of its bytes are written first.
     pub(crate) fn fail_after(&self, number: usize, kind: io::ErrorKind, bytes: usize) {
         self.state.lock().unwrap().fail = Some((number, kind, bytes));
+    }
+
+    /// Makes one byte unreadable on the device, instead of any earlier one. The cache still has the byte.
+    pub(crate) fn make_unreadable(&self, name: &str, at: usize) {
+        self.state.lock().unwrap().unreadable = Some((name.to_owned(), at));
+    }
+
+    /// Returns the parts of files that were read from the device since the last call.
+    pub(crate) fn take_uncached_reads(&self) -> Vec<(String, Range<usize>)> {
+        std::mem::take(&mut self.state.lock().unwrap().uncached_reads)
     }
 
     /// Lets all operations succeed again.
@@ -443,6 +460,17 @@ impl Disk for CrashDisk {
         let from = file.len().min(offset as usize);
         let length = buffer.len().min(file.len() - from);
         buffer[..length].copy_from_slice(&file[from..from + length]);
+        Ok(length)
+    }
+
+    fn read_uncached(&mut self, name: &str, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.read_at(name, offset, buffer)?;
+        let part = offset as usize..offset as usize + length;
+        let mut state = self.state.lock().unwrap();
+        if state.unreadable.as_ref().is_some_and(|(file, at)| file == name && part.contains(at)) {
+            return Err(io::Error::other("bad sector"));
+        }
+        state.uncached_reads.push((name.to_owned(), part));
         Ok(length)
     }
 

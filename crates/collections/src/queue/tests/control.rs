@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::future::pending;
 use std::pin::pin;
-use std::sync::mpsc;
+use std::sync::{Arc, Mutex, mpsc};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -19,6 +19,8 @@ use crate::queue::*;
 use crate::{DistributedMap, MapError, register};
 
 const DAY: Duration = Duration::from_secs(86_400);
+/// How long a thread waits for another one before the test fails.
+const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Submits the tasks 1 and 2 in one group, and returns the ID of the first.
 fn submit_group(tasks: &Numbers) -> Index {
@@ -97,24 +99,26 @@ fn a_spawned_handler_that_blocks_holds_up_its_group_until_it_has_stopped() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let _entered = runtime.enter();
     let (begun, has_begun) = mpsc::channel();
-    let blocked = std::sync::Arc::new(std::sync::Barrier::new(2));
-    let barrier = blocked.clone();
+    let (unblock, blocked) = mpsc::channel();
+    let blocked = Arc::new(Mutex::new(blocked));
     let mut worker = pin!(tasks.worker().run_spawned(async move |task, _| {
         if task == 1 {
             begun.send(()).unwrap();
-            barrier.wait();
+            _ = blocked.lock().unwrap().recv_timeout(DEADLINE);
         }
         pending().await
     }));
     let mut run = || (0..20).for_each(|_| assert!(poll(&mut worker).is_pending()));
     run();
     let while_blocked = std::thread::scope(|scope| {
+        // The scope waits for the handler's thread even after a panic, which must therefore drop the sender.
+        let unblock = unblock;
         scope.spawn(|| runtime.block_on(tokio::task::yield_now()));
-        has_begun.recv().unwrap();
+        has_begun.recv_timeout(DEADLINE).expect("the handler begins");
         ready(tasks.abort(id)).unwrap();
         run();
         let found = ready(tasks.get(id));
-        blocked.wait();
+        unblock.send(()).unwrap();
         found
     });
     assert!(while_blocked.unwrap().is_some(), "the worker confirms while its handler is still running");

@@ -368,7 +368,9 @@ fn a_task_that_ends_its_process_dies_alone() {
             finish.notified().await;
             Ok(())
         }));
+        let mut rounds = 0..100;
         while (0..20).all(|_| poll(&mut worker).is_pending()) && !has_crashed.get() {
+            assert!(rounds.next().is_some(), "the worker never gets the task that crashes");
             finish.notify_waiters();
         }
         loopback.expire(session.id());

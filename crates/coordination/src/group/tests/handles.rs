@@ -81,7 +81,9 @@ fn a_recovery_brings_back_the_last_data() {
         change(&open(&session));
         loopback.expire(client.id());
         let mut recovery = pin!(client.follow(loopback.session()));
+        let mut rounds = 0..1_000;
         while poll(&mut recovery).is_pending() {
+            assert!(rounds.next().is_some(), "the client never recovers");
             loopback.advance(Duration::from_millis(100));
         }
         assert_eq!(data_of(&group), [expected]);

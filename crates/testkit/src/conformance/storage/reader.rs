@@ -1,6 +1,7 @@
 //! Tests of a storage backend's readers and snapshot writers, including their use while another thread writes
 //! to the storage.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
@@ -60,6 +61,14 @@ pub(super) fn reader_finds_snapshots(mut server: Server) {
     }
 }
 
+/// Returns a guard, and a function that tells another thread whether the guard still exists. A reader that kept
+/// waiting for a writer that has panicked would make the test hang instead of failing.
+fn presence() -> (Arc<()>, impl Fn() -> bool + Send) {
+    let guard = Arc::new(());
+    let weak = Arc::downgrade(&guard);
+    (guard, move || weak.strong_count() > 0)
+}
+
 pub(super) fn reader_beside_writer(mut server: Server) {
     const LAST: u64 = 200;
     server.identify();
@@ -68,9 +77,10 @@ pub(super) fn reader_beside_writer(mut server: Server) {
     let settled = &AtomicU64::new(0);
     let found = &AtomicU64::new(0);
     thread::scope(|scope| {
+        let (_writing, has_writer) = presence();
         let reading = scope.spawn(move || {
             let mut turn = 0;
-            while settled.load(Ordering::Acquire) < LAST {
+            while has_writer() && settled.load(Ordering::Acquire) < LAST {
                 turn += 1;
                 let known = settled.load(Ordering::Acquire);
                 let from = Index(known.saturating_sub(turn % 15) + 1);
@@ -113,8 +123,9 @@ pub(super) fn snapshots_read_while_newer_come(mut server: Server) {
     let newest = &AtomicU64::new(0);
     let whole = &AtomicU64::new(0);
     thread::scope(|scope| {
+        let (_writing, has_writer) = presence();
         let reading = scope.spawn(move || {
-            while newest.load(Ordering::Acquire) < LAST || whole.load(Ordering::Acquire) < LAST {
+            while has_writer() && whole.load(Ordering::Acquire) < LAST {
                 let at = newest.load(Ordering::Acquire);
                 let mut found = Vec::new();
                 // The snapshot may be removed at any time, but its content never changes.
