@@ -181,7 +181,11 @@ fn d11_a_disk_that_damages_everything_gets_few_repairs_and_does_not_lead() {
 /// A restart would lose the state that the memory still has.
 #[test]
 fn d11_a_shutdown_does_not_wait_for_the_pause_between_two_repairs() {
-    let Cluster { mut world, other, .. } = Cluster::new(scrubs);
+    let Cluster { mut world, other, .. } = Cluster::new(|options| {
+        scrubs(options);
+        // The heartbeats during the pauses take most of the test's time.
+        options.raft.heartbeat *= test_sizes::pick(3, 1);
+    });
     let disk = &mut world.servers[other].disk;
     disk.bad_entry = Some(Index(20));
     disk.spoils = u32::MAX;

@@ -1,7 +1,9 @@
 //! Tests members that restart with the same data directory at a different address (R7).
 
+use std::cell::RefCell;
 use std::time::Duration;
 
+use atomix_protocol::status::Status;
 use atomix_protocol::{Address, Member, MemberKind};
 
 use crate::support::seeds::address;
@@ -77,15 +79,23 @@ fn rotate(world: &mut World, servers: &[usize]) {
 /// replace a lost data directory.
 #[track_caller]
 fn until_recorded(world: &mut World) {
+    // Building a status is slow, so keep that of each server until its next iteration.
+    let statuses = RefCell::new(vec![(0, Status::default()); world.servers.len()]);
     world.until("the new addresses", |world| {
-        for server in world.running() {
-            let notice = world.status(server).notice;
-            assert!(!notice.contains("has another voter"), "server {server}: {notice}");
+        let (running, mut statuses) = (world.running(), statuses.borrow_mut());
+        for &server in &running {
+            let iterations = world.servers[server].iterations;
+            if statuses[server].0 != iterations {
+                let status = world.status(server);
+                assert!(!status.notice.contains("has another voter"), "server {server}: {}", status.notice);
+                statuses[server] = (iterations, status);
+            }
         }
-        let members = world.leader().map(|leader| world.status(leader).members).unwrap_or_default();
-        world.running().into_iter().all(|server| {
-            let (id, address) = (world.id(server), &world.servers[server].address);
-            members.iter().any(|member| member.id == id && member.peer_address == *address)
+        let Some(leader) = world.leader() else { return false };
+        running.into_iter().all(|server| {
+            let (id, address) = (statuses[server].1.server, &world.servers[server].address);
+            let is_its_record = |member: &Member| Some(member.id) == id && member.peer_address == *address;
+            statuses[leader].1.members.iter().any(is_its_record)
         })
     });
 }

@@ -1,6 +1,7 @@
 //! Helpers for servers that start from seeds. They also stand in for the driver when a server stops or
 //! rejoins.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use atomix_engine::{AutopilotOptions, Engine, Input, StopReason};
@@ -50,8 +51,13 @@ impl World {
     }
 
     pub(crate) fn until_ready(&mut self) {
+        // Building a status is slow, so start with the server that wasn't ready last time.
+        let awaited = Cell::new(0);
         self.until("ready servers", |world| {
-            world.running().iter().all(|server| world.status(*server).is_ready())
+            let mut servers = (awaited.get()..world.servers.len()).chain(0..awaited.get());
+            let is_unready =
+                |server: &usize| world.servers[*server].engine.is_some() && !world.status(*server).is_ready();
+            servers.find(is_unready).inspect(|server| awaited.set(*server)).is_none()
         });
     }
 

@@ -68,6 +68,8 @@ pub(crate) struct Server {
     pub(crate) stopped: Option<StopReason>,
     /// The levels of its program (M3).
     pub(crate) kinds: &'static [(&'static str, u16)],
+    /// The number of iterations that its engines have run.
+    pub(crate) iterations: u64,
     starts: u64,
     /// The engine's next deadline, as of its last iteration. Asking all engines before each event is slow.
     deadline: Option<LocalTime>,
@@ -145,6 +147,7 @@ impl World {
             notices: Vec::new(),
             stopped: None,
             kinds: &[],
+            iterations: 0,
             starts: 0,
             deadline: None,
         });
@@ -534,7 +537,10 @@ impl World {
             for output in self.clients[node - CLIENTS].core.drain(self.now) {
                 self.carry_out_client(node, output);
             }
-        } else if let Server { engine: Some(engine), calls_hang, deadline, .. } = &mut self.servers[node] {
+        } else if let Server { engine: Some(engine), calls_hang, iterations, deadline, .. } =
+            &mut self.servers[node]
+        {
+            *iterations += 1;
             let (outputs, slow) = finish_iteration_until_slow(engine, self.now, *calls_hang);
             *deadline = engine.next_deadline();
             if let Some((time, returned)) = slow {
