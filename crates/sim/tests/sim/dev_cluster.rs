@@ -8,12 +8,13 @@ use crate::SECOND;
 
 type Result = atomix_sim::Result;
 
+/// The example in the manual, which is a doc test, does the same with a whole hour.
 #[tokio::test]
-async fn an_entry_for_an_hour_expires_in_virtual_time() -> Result {
+async fn an_entry_expires_on_time_in_virtual_time() -> Result {
     let atomix = atomix_sim::atomix().await;
     let codes = atomix.map::<u32, u32>("/codes").await?;
-    codes.put_for(&1, &1234, 3_600 * SECOND).await?;
-    sleep(3_599 * SECOND).await;
+    codes.put_for(&1, &1234, 60 * SECOND).await?;
+    sleep(59 * SECOND).await;
     assert_eq!(codes.get(&1).await?, Some(1234));
     sleep(5 * SECOND).await;
     assert_eq!(codes.get(&1).await?, None);

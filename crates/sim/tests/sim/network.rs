@@ -94,6 +94,7 @@ fn the_other_end_learns_of_a_crash_and_a_reset_but_not_of_a_power_cut() {
     ];
     for (fault, expected) in cases {
         Simulation::seeds(0..2).check(move |world| {
+            world.coarse_timers();
             echo(world);
             let seen = Rc::new(Cell::new(None));
             let result = seen.clone();
