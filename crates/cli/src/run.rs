@@ -12,7 +12,7 @@ use atomix_service::internal::variables::Reader;
 use clap::error::ContextValue;
 use clap::{ArgMatches, FromArgMatches};
 
-use crate::args::{Command, command_line, move_after_command};
+use crate::args::{Command, command_line_for, move_after_command};
 use crate::exit::{Exit, Failure, Result, denial, failure, print_failure};
 use crate::operations::{backup, cert, doctor, log, member, permit, session, status, upgrade};
 use crate::output::{stderr, warnings};
@@ -97,7 +97,7 @@ pub fn check_arguments(words: &[String]) -> Result<(), String> {
 }
 
 fn parse(words: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
-    let atomix = command_line();
+    let atomix = command_line_for(words.get(1));
     let words = move_after_command(&atomix, words);
     atomix.try_get_matches_from(words)
 }

@@ -23,6 +23,7 @@ mod txn;
 mod upgrade;
 pub(crate) mod values;
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -72,7 +73,19 @@ signal killed the program, they exit with 128 plus the signal number.";
 
 /// Builds the complete command-line parser.
 pub(crate) fn command_line() -> clap::Command {
-    help::with_groups(global::with_options(output::with_option(Command::command(), "")))
+    command_line_for(None)
+}
+
+/// Builds a parser for a line that starts with `first_word`.
+///
+/// If that word is a command, the parser lacks the top-level help and the `--output` option of the other
+/// commands. Preparing those would take longer than many commands run.
+pub(crate) fn command_line_for(first_word: Option<&OsString>) -> clap::Command {
+    let atomix = global::with_options(Command::command());
+    match first_word.and_then(|word| Some(atomix.find_subcommand(word)?.get_name().to_owned())) {
+        Some(name) => atomix.mut_subcommand(&name, |command| output::with_option(command, &name)),
+        None => help::with_groups(output::with_option(atomix, "")),
+    }
 }
 
 /// Distributed locks, leader election, maps and task queues, replicated with Raft.
@@ -393,7 +406,7 @@ the Debian package, these pages are already in place.")]
     #[command(hide = true)]
     Supervise {
         #[arg(last = true, required = true)]
-        command: Vec<std::ffi::OsString>,
+        command: Vec<OsString>,
     },
     /// Creates a directory, prints its path, and removes it when standard input closes
     #[command(hide = true)]
@@ -412,7 +425,7 @@ pub(crate) struct Cluster {
     pub(crate) timeout: Duration,
     /// Label that identifies this command in `atomix session list`, such as the name of a job
     #[arg(long, env = "ATOMIX_LABEL", hide_env_values = true, value_name = "TEXT")]
-    pub(crate) label: Option<std::ffi::OsString>,
+    pub(crate) label: Option<OsString>,
     #[command(flatten)]
     pub(crate) identity: Identity,
     /// Exit when standard input closes
