@@ -29,6 +29,8 @@ use crate::signals;
 
 /// How long to wait for a server's status.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
+/// The longest pause between two calls in [`until`].
+const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 /// The lowest port to assign to a server. Server ports are kept below the ephemeral port range. Otherwise, a
 /// client that connects to a stopped server could be assigned that server's port as its source port, and end
 /// up connecting to itself.
@@ -377,6 +379,9 @@ pub(crate) async fn guard(place: &Path) -> Result {
 
 /// Calls `look` repeatedly until it returns `Some`, and returns the value.
 ///
+/// The pauses between the calls grow to a tenth of a second, because a call often starts a process or queries
+/// servers. Don't use this function to measure how long something takes.
+///
 /// # Errors
 /// Returns an error that mentions `what` if there is still no value after the time given by `within`.
 pub async fn until<T>(what: &str, within: Duration, mut look: impl AsyncFnMut() -> Option<T>) -> Result<T> {
@@ -385,7 +390,7 @@ pub async fn until<T>(what: &str, within: Duration, mut look: impl AsyncFnMut() 
         match look().await {
             Some(found) => return Ok(found),
             None if begin.elapsed() > within => return Err(late(what, within)),
-            None => tokio::time::sleep(POLL).await,
+            None => tokio::time::sleep((begin.elapsed() / 4).clamp(POLL, LONGEST_PAUSE)).await,
         }
     }
 }
