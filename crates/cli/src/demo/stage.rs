@@ -10,8 +10,9 @@ use crate::cluster::Cluster;
 use crate::exit::{Result, say};
 use crate::output::table::Table;
 
-/// How long to wait for any single event.
-pub(super) const WAIT: Duration = Duration::from_secs(15);
+/// How long to wait for any single event. It only has to catch a hang, and on a busy machine, a few hundred
+/// consecutive writes can take many seconds.
+pub(super) const WAIT: Duration = Duration::from_secs(60);
 
 /// The maximum line length for a check. Longer results are split across two lines.
 const COLUMNS: usize = 100;

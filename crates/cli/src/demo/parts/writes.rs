@@ -2,6 +2,7 @@
 //! then all servers are killed and restarted.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use atomix::{DistributedLong, DistributedMap};
 
@@ -25,6 +26,8 @@ const WRITES_PER_PHASE: usize = 300;
 /// The maximum number of times to kill the leader. The demo stops sooner if it sees a new leader deduplicate
 /// a retried command by returning its stored response.
 const ROUNDS: usize = 20;
+/// How long writes may pause after the leader is killed.
+const LONGEST_PAUSE: Duration = Duration::from_secs(15);
 
 type Map = DistributedMap<String, String>;
 
@@ -119,7 +122,7 @@ async fn leader_killed(stage: &mut Stage) -> Result<Vec<Outcome<Write>>> {
     let mut pauses =
         kills.iter().map(|kill| longest_pause(&times, kill.at..=kill.passed).unwrap_or_default());
     let measured = format!("paused for {}", Vec::from_iter(pauses.clone().map(milliseconds)).join(", "));
-    stage.check("writes resumed after the kill", &measured, pauses.all(|pause| pause < WAIT));
+    stage.check("writes resumed after the kill", &measured, pauses.all(|pause| pause < LONGEST_PAUSE));
     let from_table: u64 = kills.iter().map(|kill| kill.from_table).sum();
     let measured = format!("{retries} commands retried, {from_table} already applied");
     stage.check("the new leader recognized retried commands", &measured, retries > 0 && from_table > 0);
