@@ -4,21 +4,15 @@ use std::fs;
 use std::time::Duration;
 
 use atomix::{Atomix, DistributedMap};
-use atomix_cli::cluster::{Cluster, free_addresses, until};
+use atomix_cli::cluster::{free_addresses, until};
 use atomix_cli::exit::Failure;
 
 use super::{Row, row};
-use crate::support::run::{WAIT, executable, run};
-
-/// A cluster that has formed.
-pub(crate) async fn started(servers: usize) -> Cluster {
-    let cluster = Cluster::start(&executable(), servers, &[]).expect("servers");
-    cluster.leader(WAIT).await.expect("a leader");
-    cluster
-}
+use crate::support::run::{WAIT, run};
+use crate::support::servers::{cluster_with, status_of};
 
 pub(crate) async fn unreachable() -> Vec<Row> {
-    let cluster = started(1).await;
+    let cluster = cluster_with(1, &[]).await;
     let nobody = free_addresses(1).expect("a port").remove(0);
     let mut rows = Vec::new();
     for (case, arguments) in [
@@ -36,7 +30,7 @@ pub(crate) async fn unreachable() -> Vec<Row> {
 }
 
 pub(crate) async fn one_of_three_wiped() -> Vec<Row> {
-    let mut cluster = started(3).await;
+    let mut cluster = cluster_with(3, &[]).await;
     let victim = (cluster.leader(WAIT).await.expect("a leader") + 1) % 3;
     cluster.kill(victim).await.expect("killed");
     fs::remove_dir_all(cluster.directory(victim)).expect("removed");
@@ -52,18 +46,19 @@ pub(crate) async fn one_of_three_wiped() -> Vec<Row> {
     assert!(text.out.contains(&status.notice), "{}", text.out);
     let ends = format!("stays up, role {}, no vote", status.role);
     let rows = vec![row("one of three wiped", ends, status.notice, &cluster.addresses()).await];
-    assert!(cluster.status(victim).await.is_some(), "it is still up");
+    // The wiped server continues to respond.
+    status_of(&cluster, victim).await;
     cluster.stop().await.expect("stopped");
     rows
 }
 
 pub(crate) async fn three_of_three_wiped() -> Vec<Row> {
-    let mut cluster = started(3).await;
+    let mut cluster = cluster_with(3, &[]).await;
     let builder = Atomix::builder().operation_timeout(Duration::from_secs(3));
     let atomix = builder.connect(cluster.addresses()).await.expect("a client");
     let map: DistributedMap<String, String> = atomix.map("/wiped").await.expect("a map");
     map.put("before", "there").await.expect("put");
-    let before = cluster.status(0).await.and_then(|status| status.cluster).expect("a cluster");
+    let before = status_of(&cluster, 0).await.cluster.expect("a cluster");
     for server in 0..3 {
         cluster.kill(server).await.expect("killed");
         fs::remove_dir_all(cluster.directory(server)).expect("removed");
@@ -72,7 +67,7 @@ pub(crate) async fn three_of_three_wiped() -> Vec<Row> {
         cluster.start_server(server).expect("started");
     }
     cluster.leader(WAIT).await.expect("a leader");
-    let after = cluster.status(0).await.and_then(|status| status.cluster).expect("a cluster");
+    let after = status_of(&cluster, 0).await.cluster.expect("a cluster");
     assert_ne!(before, after);
     let refused =
         map.put("after", "not there").await.expect_err("an old session can't write to a new cluster");

@@ -6,15 +6,15 @@ use std::path::Path;
 
 use atomix_cli::cluster::{Cluster, free_addresses};
 
-use super::clusters::started;
 use super::{Row, row};
 use crate::support::run::{WAIT, run};
+use crate::support::servers::{cluster_with, status_of};
 
 pub(crate) async fn of_another_cluster() -> Vec<Row> {
-    let mut other = started(1).await;
+    let mut other = cluster_with(1, &[]).await;
     other.kill(0).await.expect("killed");
     let foreign = other.directory(0);
-    let mut cluster = started(3).await;
+    let mut cluster = cluster_with(3, &[]).await;
     cluster.kill(2).await.expect("killed");
     let rows = vec![
         starts_with(&foreign, &mut cluster, "a data directory of another cluster", 6, "another cluster")
@@ -26,7 +26,7 @@ pub(crate) async fn of_another_cluster() -> Vec<Row> {
 }
 
 pub(crate) async fn copied_beside_its_original() -> Vec<Row> {
-    let mut cluster = started(3).await;
+    let mut cluster = cluster_with(3, &[]).await;
     cluster.kill(2).await.expect("killed");
     let original = cluster.directory(0);
     let row = starts_with(
@@ -37,7 +37,8 @@ pub(crate) async fn copied_beside_its_original() -> Vec<Row> {
         "duplicate identity",
     )
     .await;
-    assert!(cluster.status(0).await.is_some(), "the original goes on");
+    // The original continues to respond.
+    status_of(&cluster, 0).await;
     cluster.stop().await.expect("stopped");
     vec![row]
 }
@@ -56,7 +57,7 @@ async fn starts_with(directory: &Path, cluster: &mut Cluster, case: &str, code: 
 }
 
 pub(crate) async fn in_use() -> Vec<Row> {
-    let cluster = started(1).await;
+    let cluster = cluster_with(1, &[]).await;
     let address = free_addresses(1).expect("a port").remove(0);
     let directory = cluster.directory(0);
     let directory = directory.to_str().expect("a name");
@@ -69,7 +70,7 @@ pub(crate) async fn in_use() -> Vec<Row> {
 }
 
 pub(crate) async fn below_a_regular_file() -> Vec<Row> {
-    let cluster = started(1).await;
+    let cluster = cluster_with(1, &[]).await;
     let file = tempfile::NamedTempFile::new().expect("a file");
     let directory = file.path().join("data");
     let directory = directory.to_str().expect("a name");

@@ -101,8 +101,6 @@ pub(crate) async fn bytes_that_are_no_frames() -> Vec<Row> {
         ("an oversized frame", frame(b"AtxF", (4 << 20) + 1, b"")),
         ("a frame of 4 GiB", frame(b"AtxF", u32::MAX, b"")),
         ("a wrong checksum", frame(b"AtxF", 5, b"hello")),
-        ("a truncated frame", frame(b"AtxF", 100, b"only this")),
-        ("silence", Vec::new()),
     ] {
         rows.push(server.closes(case, &bytes).await);
     }
@@ -117,6 +115,18 @@ pub(crate) async fn bytes_that_are_no_frames() -> Vec<Row> {
     );
     server.end().await;
     rows
+}
+
+/// Both cases last until the handshake times out, so they run at the same time. Each needs its own server's log.
+pub(crate) async fn bytes_that_stop_coming() -> Vec<Row> {
+    let stalls = async |case: &str, bytes: &[u8]| {
+        let server = LoggingServer::start().await;
+        let row = server.closes(case, bytes).await;
+        server.end().await;
+        row
+    };
+    let truncated = frame(b"AtxF", 100, b"only this");
+    <[Row; 2]>::from(tokio::join!(stalls("a truncated frame", &truncated), stalls("silence", b""))).into()
 }
 
 pub(crate) async fn frames_that_are_no_handshake() -> Vec<Row> {

@@ -35,6 +35,7 @@ type Case = Pin<Box<dyn Future<Output = Vec<Row>>>>;
 fn cases() -> Vec<Case> {
     vec![
         Box::pin(frames::bytes_that_are_no_frames()),
+        Box::pin(frames::bytes_that_stop_coming()),
         Box::pin(frames::frames_that_are_no_handshake()),
         Box::pin(operations::hostile_bodies_of_every_operation()),
         Box::pin(directories::of_another_cluster()),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use atomix::resource::{Apply, BadConfiguration, CommandContext, Handle, NoEvent, Resource, ResourceHandle};
 use atomix::{Atomix, Consistency, DistributedMap, Error, Replica, ResourceError};
-use atomix_cli::cluster::{Cluster, free_addresses};
+use atomix_cli::cluster::free_addresses;
 use atomix_cli::exit::{Exit, Failure};
 use atomix_protocol::InstanceId;
 use atomix_protocol::codec;
@@ -13,9 +13,9 @@ use bytes::Bytes;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, RngExt, SeedableRng};
 
-use super::clusters::started;
 use super::{Row, row};
 use crate::support::run::{WAIT, run};
+use crate::support::servers::cluster_with;
 
 /// Beyond the highest operation of a map.
 const NUMBERS: u16 = 64;
@@ -23,7 +23,7 @@ const NUMBERS: u16 = 64;
 const RANDOM_BODIES: usize = 40;
 
 pub(crate) async fn hostile_bodies_of_every_operation() -> Vec<Row> {
-    let cluster = started(3).await;
+    let cluster = cluster_with(3, &[]).await;
     let pids: Vec<_> = (0..3).map(|server| cluster.pid(server)).collect();
     let atomix = Atomix::connect(cluster.addresses()).await.expect("a client");
     let session = atomix.session().await.expect("a session");
@@ -143,7 +143,7 @@ impl ResourceHandle for Tally {
 /// and its servers meet a client of this process that wants another.
 pub(crate) async fn wrong_type_for_a_path() -> Vec<Row> {
     let mut rows = vec![path_of_another_kind().await];
-    let cluster = Cluster::start(&crate::support::run::executable(), 1, &[]).expect("a server");
+    let cluster = cluster_with(1, &[]).await;
     let servers = cluster.addresses();
     let atomix = Atomix::connect(cluster.addresses()).await.expect("a client");
     let Err(error) = atomix.get::<Tally>("/tally").await else { panic!("opened") };
@@ -184,7 +184,7 @@ async fn path_of_another_kind() -> Row {
 
 /// Arguments of a process can't be that long: a client of this process stands in for the binary's.
 pub(crate) async fn larger_than_the_limits() -> Vec<Row> {
-    let cluster = started(1).await;
+    let cluster = cluster_with(1, &[]).await;
     let servers = cluster.addresses();
     let atomix = Atomix::connect(cluster.addresses()).await.expect("a client");
     let map: DistributedMap<String, String> = atomix.map("/large").await.expect("a map");

@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::support::jobs::{gone, lock_run, status};
 use crate::support::process::{Process, spawn, start};
 use crate::support::run::{WAIT, executable, program, run};
-use crate::support::servers::cluster;
+use crate::support::servers::{SHORT_SESSION, cluster};
 
 /// Starts a daemon by a double fork in a session of its own, and prints its process id.
 const DAEMON: &str = r#"setsid sh -c 'sleep 1000 >/dev/null 2>&1 & echo $!'"#;
@@ -62,7 +62,7 @@ async fn a_terminated_lock_run_ends_the_command_and_then_what_it_left() {
 #[tokio::test]
 async fn a_killed_lock_run_takes_daemons_with_it() {
     let (cluster, all) = cluster(1).await;
-    let (holder, daemon) = with_daemon(&all, &["--session-timeout", "1s"], "cat").await;
+    let (holder, daemon) = with_daemon(&all, &[SHORT_SESSION], "cat").await;
     holder.signal(Signal::KILL);
     gone(&daemon).await;
     cluster.stop().await.expect("stopped");

@@ -89,7 +89,7 @@ async fn next_holder_is_alone(shell: &Shell, all: &str, lock: &str, what: &str) 
 }
 
 fn holding<'a>(all: &'a str, lock: &'a str, state: &'a str) -> Vec<&'a str> {
-    lock_run(all, lock, &["--session-timeout", "3s", "--grace", "1s"], &["./job", state])
+    lock_run(all, lock, &["--session-timeout", "5s", "--grace", "1s"], &["./job", state])
 }
 
 fn supervisor_of(holder: &Process) -> Pid {
@@ -102,7 +102,7 @@ fn supervisor_of(holder: &Process) -> Pid {
 #[tokio::test]
 async fn a_job_in_any_state_ends_with_its_killed_holder() {
     let ((cluster, all), compiled) = (cluster(1).await, with_program());
-    overlap(3, STATES, async |state| {
+    overlap(STATES.len(), STATES, async |state| {
         let shell = Shell::new();
         fs::hard_link(compiled.path("job"), shell.path("job")).expect("a link");
         let lock = format!("/{state}");

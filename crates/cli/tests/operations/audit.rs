@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use crate::support::process::{Process, spawn};
 use crate::support::run::{WAIT, command};
+use crate::support::servers::RELAXED_TIMING;
 use crate::support::shell::Shell;
 
 /// The commands that need no right `manage`, or that only read with it. A group stands for all its commands.
@@ -49,7 +50,8 @@ const AUDITED: &[[&str; 5]] = &[
 
 /// Starts a server that appends JSON to the file `log`.
 fn serve(shell: &Shell, address: &str, options: &str) -> Process {
-    let line = format!("serve --listen {address} --data-dir {address} --log-format json {options}");
+    let line =
+        format!("serve --listen {address} --data-dir {address} --log-format json {RELAXED_TIMING} {options}");
     let mut server = command(&Vec::from_iter(line.split_whitespace()));
     let log = File::options().create(true).append(true).open(shell.path("log")).expect("a file");
     server.current_dir(shell.path("")).stderr(log);

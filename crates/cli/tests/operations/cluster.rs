@@ -5,13 +5,12 @@ use std::fs::File;
 use atomix_cli::cluster::Cluster;
 use rustix::process::Signal;
 
-use crate::support::run::{WAIT, command, ended, executable, run};
-use crate::support::servers::socket_threads;
+use crate::support::run::{WAIT, command, ended, run};
+use crate::support::servers::cluster_with;
 
 #[tokio::test]
 async fn a_map_and_the_status_of_three_servers() {
-    let mut cluster = Cluster::start(&executable(), 3, &[socket_threads()]).expect("servers");
-    cluster.leader(WAIT).await.expect("a leader");
+    let mut cluster = cluster_with(3, &[]).await;
     let addresses = cluster.addresses();
     let all = addresses.join(",");
 
@@ -92,8 +91,7 @@ async fn clean_end(cluster: &mut Cluster) {
 
 #[tokio::test]
 async fn a_file_comes_back_as_it_was() {
-    let cluster = Cluster::start(&executable(), 1, &[socket_threads()]).expect("a server");
-    cluster.leader(WAIT).await.expect("a leader");
+    let cluster = cluster_with(1, &[]).await;
     let all = cluster.addresses().join(",");
     let place = tempfile::tempdir().expect("a directory");
     let (put, got) = (place.path().join("put"), place.path().join("got"));

@@ -20,7 +20,10 @@ async fn the_exit_code_follows_the_worst_finding() {
     let mut shell = Shell::new();
     shell.export("ATOMIX_CLUSTER", &format!("{all},{}", all.replace("127.0.0.1", "localhost")));
     shell.out("map put /users ada Lovelace").await;
-    let text = exits(&shell, "doctor", 0).await;
+    // On a busy machine, the doctor may advise on slow disks for a while.
+    let without_slow_disks =
+        async || Some(exits(&shell, "doctor", 0).await).filter(|it| !it.contains("is slow"));
+    let text = until("fast syncs", WAIT, without_slow_disks).await.expect("a report");
     assert!(text.starts_with("no findings\n\nvoters that may fail now: 1\n"), "{text}");
     assert!(text.contains("\n/users "), "{text}");
 

@@ -9,7 +9,8 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::support::data_directory::{DataDirectory, names};
-use crate::support::run::{Output, WAIT, executable, run};
+use crate::support::run::{Output, WAIT, run};
+use crate::support::servers::cluster_with;
 
 const OPTIONS: [&str; 4] = ["--snapshot-log-bytes", "6000", "--segment-bytes", "4096"];
 
@@ -95,8 +96,7 @@ impl DataDirectory {
 
 #[tokio::test]
 async fn the_directory_of_a_server() {
-    let mut cluster = Cluster::start(&executable(), 1, &OPTIONS).expect("a server");
-    cluster.leader(WAIT).await.expect("a leader");
+    let mut cluster = cluster_with(1, &OPTIONS).await;
     let directory = cluster.directory(0);
     for command in ["verify", "inspect", "dump"] {
         log(command, &directory, &[]).await.check(6, &["in use", "stop its server first"]);
@@ -190,7 +190,7 @@ async fn damaged(directory: &Path) {
 
 #[tokio::test]
 async fn a_damaged_server_is_repaired_by_its_leader() {
-    let mut cluster = Cluster::start(&executable(), 3, &OPTIONS).expect("servers");
+    let mut cluster = cluster_with(3, &OPTIONS).await;
     let leader = cluster.leader(WAIT).await.expect("a leader");
     let server = (leader + 1) % 3;
     fill(&cluster, server).await;

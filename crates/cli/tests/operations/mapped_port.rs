@@ -7,6 +7,7 @@ use serde_json::Value;
 use crate::support::namespace;
 use crate::support::process::{Process, spawn};
 use crate::support::run::Output;
+use crate::support::servers::RELAXED_TIMING;
 use crate::support::shell::Shell;
 
 const OPERATOR: &str = "--tls-cert operator.pem --tls-key operator.key";
@@ -53,7 +54,10 @@ impl Containers {
 
     fn serve(&self, server: usize, options: &str) -> Process {
         let own = format!("--data-dir d{server} --tls-cert s{server}.pem --tls-key s{server}.key");
-        self.start("inside", &format!("serve --listen {} {own} {options}", self.name(server)))
+        self.start(
+            "inside",
+            &format!("serve --listen {} {own} {RELAXED_TIMING} {options}", self.name(server)),
+        )
     }
 
     /// Starts a command that reaches only the first server.

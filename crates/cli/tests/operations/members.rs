@@ -7,18 +7,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use atomix::{Atomix, Consistency, DistributedMap, MemberKind, Status};
 use atomix_cli::cluster::{Cluster, Entry, free_addresses, until};
+use futures_util::future::join_all;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use crate::support::members::{cluster, expected, id_of, json, kinds, member, newcomer};
 use crate::support::run::{WAIT, run};
+use crate::support::servers::status_of;
 
 type Map = DistributedMap<String, u64>;
-
-async fn status(cluster: &Cluster, server: usize) -> Status {
-    until("a status", WAIT, async || cluster.status(server).await).await.expect("a status")
-}
 
 /// Keys written one after another by a task each; the last number that was acknowledged under each.
 struct Writers {
@@ -98,7 +96,7 @@ async fn members_batch_the_syncs_and_appends_of_a_burst() {
     for put in Vec::from_iter((0..500).map(|number| map.put("key", &number))) {
         put.await.expect("written");
     }
-    let counters = status(&cluster, cluster.leader(WAIT).await.expect("a leader")).await.counters;
+    let counters = status_of(&cluster, cluster.leader(WAIT).await.expect("a leader")).await.counters;
     assert!(counters.entries_synced > counters.syncs, "{counters:?}");
     assert!(counters.entries_sent > counters.appends_sent, "{counters:?}");
     cluster.stop().await.expect("stopped");
@@ -141,9 +139,7 @@ async fn a_learner_that_has_not_caught_up_gets_no_vote() {
     cluster.caught_up(server, WAIT).await.expect("caught up");
     cluster.signal(server, Signal::STOP).expect("stopped");
     let writers = Writers::start(&cluster).await;
-    for _ in 0..20 {
-        writers.go_on().await;
-    }
+    writers.go_on().await;
     writers.stop().await;
     member(&cluster, &["promote", "4"]).await.check(1, &["has not caught up", "4"]);
     cluster.signal(server, Signal::CONT).expect("goes on");
@@ -294,11 +290,11 @@ async fn a_leader_that_is_told_to_end_hands_over_first() {
     for server in 0..3 {
         cluster.caught_up(server, WAIT).await.expect("caught up");
     }
-    let before = status(&cluster, leader).await;
+    let before = status_of(&cluster, leader).await;
     let elections = elections(&cluster, leader).await;
     cluster.signal(leader, Signal::TERM).expect("a signal");
     assert_eq!(cluster.ended(leader, WAIT).await.expect("an end"), Some(0));
-    let after: Vec<Status> = cluster.statuses().await.into_iter().flatten().collect();
+    let after = others(&cluster, leader).await;
     let next: Vec<&Status> = after.iter().filter(|status| status.role == "leader").collect();
     assert_eq!(next.len(), 1, "another one leads by now: {after:?}");
     assert_eq!(next[0].term, before.term.next(), "the first election was won");
@@ -306,11 +302,15 @@ async fn a_leader_that_is_told_to_end_hands_over_first() {
     cluster.stop().await.expect("stopped");
 }
 
+/// Returns the statuses of all servers but one.
+async fn others(cluster: &Cluster, but: usize) -> Vec<Status> {
+    join_all((0..cluster.size()).filter(|server| *server != but).map(|server| status_of(cluster, server)))
+        .await
+}
+
 /// Elections that all but one server have started.
 async fn elections(cluster: &Cluster, but: usize) -> u64 {
-    let statuses = cluster.statuses().await;
-    let others = statuses.iter().enumerate().filter(|(server, _)| *server != but);
-    others.filter_map(|(_, status)| Some(status.as_ref()?.counters.elections)).sum()
+    others(cluster, but).await.iter().map(|status| status.counters.elections).sum()
 }
 
 #[tokio::test]

@@ -8,7 +8,8 @@ use atomix::{Atomix, QueueSettings, Transaction};
 use atomix_cli::cluster::{Cluster, free_addresses};
 
 use crate::support::http::{ask, open_session};
-use crate::support::run::{WAIT, executable};
+use crate::support::run::WAIT;
+use crate::support::servers::cluster_with;
 use crate::support::shell::Shell;
 
 type Test = Result<(), Box<dyn std::error::Error>>;
@@ -16,8 +17,7 @@ type Test = Result<(), Box<dyn std::error::Error>>;
 const DAY: Duration = Duration::from_secs(86_400);
 
 async fn server(flags: &[&str]) -> (Cluster, Atomix) {
-    let cluster = Cluster::start(&executable(), 1, flags).expect("a server");
-    cluster.leader(WAIT).await.expect("a leader");
+    let cluster = cluster_with(1, flags).await;
     let atomix =
         Atomix::builder().session_timeout(WAIT).connect(cluster.addresses()).await.expect("a client");
     (cluster, atomix)

@@ -5,14 +5,16 @@ use serde_json::json;
 
 use crate::support::process::Process;
 use crate::support::run::WAIT;
+use crate::support::servers::RELAXED_TIMING;
 use crate::support::shell::Shell;
 
 /// Starts a server whose manager is the user of the shell. The client `app` has its token in `app`.
 async fn managed(options: &str) -> (Shell, String, Process) {
     let mut shell = Shell::new();
     let address = free_addresses(1).expect("a port").remove(0);
-    let server =
-        shell.start(&format!("serve --listen {address} --bootstrap {address} --data-dir d {options}"));
+    let server = shell.start(&format!(
+        "serve --listen {address} --bootstrap {address} --data-dir d {RELAXED_TIMING} {options}"
+    ));
     shell.export("ATOMIX_CLUSTER", &address);
     let token = shell.out("permit token add operator --timeout 1m").await;
     shell.run("permit add opertor manage /").await.check(1, &["token add opertor", "--force"]);
@@ -219,9 +221,10 @@ async fn servers_enter_a_cluster_with_rules() {
     shell.write("operator", shell.out("permit token add operator").await);
     shell.export("ATOMIX_TOKEN", "");
     let _joins = shell.start(&format!(
-        "serve --listen {joins} --join {first} --as learner --data-dir j --token-file operator"
+        "serve --listen {joins} --join {first} --as learner --data-dir j --token-file operator {RELAXED_TIMING}"
     ));
-    let _waits = shell.start(&format!("serve --listen {waits} --bootstrap {first},{waits} --data-dir w"));
+    let _waits = shell
+        .start(&format!("serve --listen {waits} --bootstrap {first},{waits} --data-dir w {RELAXED_TIMING}"));
     shell.export("ATOMIX_TOKEN_FILE", "operator");
     until("the join", WAIT, async || shell.out("member list").await.contains("learner").then_some(()))
         .await

@@ -1,16 +1,16 @@
 //! Tests `atomix list --long`, and how an operator recovers from a full quota or a full volume.
 
-use atomix_cli::cluster::{Cluster, free_addresses, until};
+use atomix_cli::cluster::{free_addresses, until};
 
 use crate::support::namespace;
 use crate::support::process::spawn;
-use crate::support::run::{WAIT, executable};
+use crate::support::run::WAIT;
+use crate::support::servers::cluster_with;
 use crate::support::shell::Shell;
 
 #[tokio::test]
 async fn the_largest_resource_is_found_and_removed_at_the_quota() {
-    let cluster = Cluster::start(&executable(), 1, &["--max-state-bytes", "250KiB"]).expect("a server");
-    cluster.leader(WAIT).await.expect("a leader");
+    let cluster = cluster_with(1, &["--max-state-bytes", "250KiB"]).await;
     let mut shell = Shell::new();
     shell.export("ATOMIX_CLUSTER", &cluster.addresses().join(","));
     shell.write("value", "x".repeat(100_000));

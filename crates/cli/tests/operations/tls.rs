@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use tokio::sync::watch;
 
 use crate::support::run::WAIT;
-use crate::support::servers::answers;
+use crate::support::servers::{RELAXED_TIMING, answers};
 use crate::support::shell::Shell;
 
 fn flags(ca: &str, own: &str) -> String {
@@ -112,7 +112,7 @@ async fn certificates_are_replaced_under_load_without_a_failed_write() {
         async |ca, n: usize| shell.out(&format!("cert server {} --dir {ca} --out s{n}", addresses[n])).await;
     let serve = |n: usize| {
         shell.start(&format!(
-            "serve --listen {} --data-dir d{n} {}",
+            "serve --listen {} --data-dir d{n} {RELAXED_TIMING} {}",
             addresses[n],
             flags("trusted", &format!("s{n}"))
         ))

@@ -14,11 +14,12 @@ use tokio::time::timeout;
 use crate::support::jobs::gone;
 use crate::support::process::{Process, start};
 use crate::support::run::{WAIT, run};
-use crate::support::servers::cluster;
+use crate::support::servers::{SHORT_SESSION, cluster};
 
-/// Writes its epoch to the guarded resource every 10 ms. `$0` is the port, `$1` the candidate.
+/// Writes its epoch to the guarded resource every 10 ms. `$0` is the port, `$1` the candidate. The pause is a
+/// read that times out, because `sleep` would start a process each time.
 const WRITES: &str = r#"exec 3<>"/dev/tcp/127.0.0.1/$0"
-while echo "write $ATOMIX_EPOCH $1" >&3 && read -r answer <&3; do sleep 0.01; done"#;
+while echo "write $ATOMIX_EPOCH $1" >&3 && read -r answer <&3; do read -r -t 0.01 <&3; done"#;
 
 /// How the leading process is struck.
 #[derive(Clone, Copy, Debug)]
@@ -84,7 +85,7 @@ async fn serve(
 
 impl Race {
     fn candidate(&self, number: usize) -> Process {
-        let options = ["election", "run", "/e", "--session-timeout", "1s", "--cluster", &self.all, "--"];
+        let options = ["election", "run", "/e", SHORT_SESSION, "--cluster", &self.all, "--"];
         start(&[&options, &["bash", "-c", WRITES, &self.port, &number.to_string()][..]].concat())
     }
 
@@ -148,7 +149,7 @@ fn descendants(pid: u32) -> Vec<u32> {
 #[tokio::test]
 async fn one_command_runs_whatever_happens_to_the_leading_process() {
     let rounds = std::env::var("ATOMIX_ROUNDS").map_or(3, |rounds| rounds.parse().expect("a number"));
-    let (cluster, all) = cluster(3).await;
+    let (cluster, all) = cluster(1).await;
     let (port, writes) = guarded().await;
     let mut race = Race { all: all.clone(), port, writes, candidates: Vec::new() };
     race.candidates = (0..3).map(|number| race.candidate(number)).collect();

@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use crate::support::jobs::{gone, lock_run, status};
 use crate::support::process::{Process, start};
 use crate::support::run::{WAIT, run};
-use crate::support::servers::cluster;
+use crate::support::servers::{SHORT_SESSION, cluster};
 
 /// Says that it has begun, and ends when it is told to.
 const TILL_STDIN_CLOSES: &[&str] = &["sh", "-c", "echo begun; cat"];
@@ -98,11 +98,11 @@ async fn two_commands_under_one_lock_never_overlap() {
 
 #[tokio::test]
 async fn a_lost_lock_ends_the_command_and_exits_with_5() {
-    let (cluster, all) = cluster(3).await;
+    let (cluster, all) = cluster(1).await;
     let place = tempfile::tempdir().expect("a directory");
     let note = place.path().join("note");
     let note_name = note.to_str().expect("a name");
-    let options = ["--session-timeout", "1s"];
+    let options = [SHORT_SESSION];
     let waits = "; echo $$; while :; do sleep 0.05; done";
     let polite = format!("trap 'echo told > \"$0\"; exit 0' TERM{waits}");
     let stubborn = format!("trap '' TERM{waits}");
@@ -110,18 +110,13 @@ async fn a_lost_lock_ends_the_command_and_exits_with_5() {
     let mut stubborn = start(&lock_run(&all, "/stubborn", &options, &["sh", "-c", &stubborn]));
     let polite_pid = polite.line().await;
     let stubborn_pid = stubborn.line().await;
-    // The whole cluster: a single server that goes on says that it has lost the others.
-    for server in 0..cluster.size() {
-        cluster.signal(server, Signal::STOP).expect("a signal");
-    }
+    cluster.signal(0, Signal::STOP).expect("a signal");
     polite.ended().await.check(5, &["/polite was lost"]);
     assert_eq!(fs::read_to_string(&note).expect("a note"), "told\n");
     stubborn.ended().await.check(5, &["/stubborn was lost"]);
     gone(&polite_pid).await;
     gone(&stubborn_pid).await;
-    for server in 0..cluster.size() {
-        cluster.signal(server, Signal::CONT).expect("a signal");
-    }
+    cluster.signal(0, Signal::CONT).expect("a signal");
     run(&lock_run(&all, "/stubborn", &[], &["true"])).await.check(0, &[]);
     cluster.stop().await.expect("stopped");
 }
@@ -130,7 +125,7 @@ async fn a_lost_lock_ends_the_command_and_exits_with_5() {
 async fn p3_a_lock_run_that_was_paused_ends_its_command_when_it_goes_on() {
     let (cluster, all) = cluster(1).await;
     let command = ["sh", "-c", "trap '' TERM; echo $$; while :; do sleep 0.05; done"];
-    let mut paused = start(&lock_run(&all, "/l", &["--session-timeout", "500ms"], &command));
+    let mut paused = start(&lock_run(&all, "/l", &[SHORT_SESSION], &command));
     let pid = paused.line().await;
     paused.signal(Signal::STOP);
     run(&lock_run(&all, "/l", &[], &["true"])).await.check(0, &[]);
@@ -185,7 +180,7 @@ async fn a_killed_lock_run_takes_all_of_its_command_with_it() {
     let grandchild = place.path().join("grandchild");
     let script = "sleep 1000 & echo $! > \"$0\"; echo $$; wait";
     let command = ["sh", "-c", script, grandchild.to_str().expect("a name")];
-    let mut holder = start(&lock_run(&all, "/l", &["--session-timeout", "1s"], &command));
+    let mut holder = start(&lock_run(&all, "/l", &[SHORT_SESSION], &command));
     let pid = holder.line().await;
     holder.signal(Signal::KILL);
     gone(&pid).await;

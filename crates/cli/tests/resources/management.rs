@@ -1,13 +1,11 @@
 //! Tests `atomix exists` and `atomix delete`.
 
-use atomix_cli::cluster::Cluster;
-
-use crate::support::run::{WAIT, executable, run};
+use crate::support::run::run;
+use crate::support::servers::cluster_with;
 
 #[tokio::test]
 async fn a_resource_is_there_until_it_is_deleted() {
-    let cluster = Cluster::start(&executable(), 1, &[]).expect("a server");
-    cluster.leader(WAIT).await.expect("a leader");
+    let cluster = cluster_with(1, &[]).await;
     let all = cluster.addresses().join(",");
     run(&["exists", "m", "--cluster", &all]).await.check(1, &["nothing at m"]);
     run(&["delete", "/m", "--cluster", &all]).await.check(1, &["nothing at /m"]);

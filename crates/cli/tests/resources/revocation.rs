@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::support::jobs::{lock_run, status};
 use crate::support::process::{Process, start};
 use crate::support::run::{WAIT, run};
-use crate::support::servers::cluster;
+use crate::support::servers::{SHORT_SESSION, cluster};
 
 const HANGS: &[&str] = &["sh", "-c", "echo begun; cat"];
 
@@ -35,7 +35,7 @@ async fn begun(arguments: &[&str]) -> Process {
 #[tokio::test]
 async fn the_waiting_job_runs_after_a_revocation_and_after_the_end_of_a_session() {
     let (cluster, all) = cluster(1).await;
-    let job = lock_run(&all, "/job", &["--session-timeout", "2s", "--label", "nightly"], HANGS);
+    let job = lock_run(&all, "/job", &[SHORT_SESSION, "--label", "nightly"], HANGS);
     run(&["revoke", "/job", "--cluster", &all]).await.check(1, &["no client holds /job"]);
     let first = begun(&job).await;
     let mut second = start(&job);

@@ -1,19 +1,11 @@
 //! Tests `atomix map watch`, which prints the changes to a map.
 
 use atomix::{Atomix, DistributedMap};
-use atomix_cli::cluster::Cluster;
 use rustix::process::Signal;
 
 use crate::support::process::start;
-use crate::support::run::{WAIT, executable, run};
-use crate::support::servers::socket_threads;
-
-async fn cluster() -> (Cluster, String) {
-    let cluster = Cluster::start(&executable(), 1, &[socket_threads()]).expect("a server");
-    cluster.leader(WAIT).await.expect("a leader");
-    let all = cluster.addresses().join(",");
-    (cluster, all)
-}
+use crate::support::run::run;
+use crate::support::servers::cluster;
 
 async fn put(all: &str, key: &str, value: &str) {
     run(&["map", "put", "/m", key, value, "--cluster", all]).await.check(0, &[]);
@@ -21,7 +13,7 @@ async fn put(all: &str, key: &str, value: &str) {
 
 #[tokio::test]
 async fn every_change_is_a_line() {
-    let (cluster, all) = cluster().await;
+    let (cluster, all) = cluster(1).await;
     put(&all, "a", "1").await;
     let mut json = start(&["map", "watch", "/m", "--current", "--json", "--cluster", &all]);
     let mut text = start(&["map", "watch", "/m", "b\tb", "--cluster", &all]);
@@ -57,7 +49,7 @@ async fn every_change_is_a_line() {
 
 #[tokio::test]
 async fn sync_says_when_the_existing_entries_are_complete() {
-    let (cluster, all) = cluster().await;
+    let (cluster, all) = cluster(1).await;
     put(&all, "a", "1").await;
     let mut map = start(&["map", "watch", "/m", "--sync", "--cluster", &all]);
     let mut key = start(&["map", "watch", "/m", "b", "--sync", "--json", "--cluster", &all]);
@@ -76,7 +68,7 @@ async fn sync_says_when_the_existing_entries_are_complete() {
 
 #[tokio::test]
 async fn a_slow_reader_is_told_that_changes_are_missing() {
-    let (cluster, all) = cluster().await;
+    let (cluster, all) = cluster(1).await;
     let mut watch = start(&["map", "watch", "/m", "--cluster", &all]);
     watch.says("watching /m").await;
     let atomix = Atomix::connect(cluster.addresses()).await.expect("a client");

@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::support::jobs::{gone, listed};
 use crate::support::process::Process;
 use crate::support::run::WAIT;
-use crate::support::servers::served;
+use crate::support::servers::{SHORT_SESSION, served};
 use crate::support::shell::Shell;
 
 /// Prints its task, its id and that of its supervisor. Succeeds when there is a file with the name of the
@@ -194,7 +194,7 @@ async fn a_worker_keeps_its_limit_and_finishes_its_commands() {
 #[tokio::test]
 async fn a_worker_outlives_its_session_but_no_command_outlives_its_worker() {
     let (_cluster, shell) = with_tasks("a", "--backoff none").await;
-    let mut worker = shell.start("tasks work /t --session-timeout 1s -- sh job");
+    let mut worker = shell.start(&format!("tasks work /t {SHORT_SESSION} -- sh job"));
     let first = begun(&mut worker).await;
     worker.signal(Signal::STOP);
     gone(&first.pid).await;
@@ -209,7 +209,7 @@ async fn a_worker_outlives_its_session_but_no_command_outlives_its_worker() {
 #[tokio::test]
 async fn a_task_that_was_in_hand_at_two_crashes_runs_alone() {
     let (_cluster, shell) = with_tasks("a b", "--backoff none").await;
-    let work = "tasks work /t --concurrency 2 --session-timeout 1s -- sh job";
+    let work = &format!("tasks work /t --concurrency 2 {SHORT_SESSION} -- sh job");
     for crashes in 1..=2 {
         let mut worker = shell.start(work);
         begun(&mut worker).await;

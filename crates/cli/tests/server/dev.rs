@@ -22,7 +22,7 @@ async fn a_data_directory_survives_a_restart_with_its_rules() {
     assert_eq!(shell.out("map get /m k --token-file token").await, "v\n");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_program_stops_and_restarts_servers_in_memory() -> Result<(), Error> {
     let mut cluster = Cluster::dev(3).await?;
     let leader = cluster.leader().await?;

@@ -5,16 +5,16 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Stdio;
 
-use atomix_cli::cluster::{Cluster, free_addresses, until};
+use atomix_cli::cluster::{free_addresses, until};
 use rustix::process::Signal;
 use tokio::process::Command;
 
 use crate::support::run::{WAIT, executable, run};
+use crate::support::servers::cluster_with;
 
 #[tokio::test]
 async fn is_used_by_one_process_until_that_is_gone_however_it_goes() {
-    let mut cluster = Cluster::start(&executable(), 1, &[]).expect("a server");
-    cluster.leader(WAIT).await.expect("a leader");
+    let mut cluster = cluster_with(1, &[]).await;
     let address = cluster.addresses().remove(0);
     run(&["map", "put", "/kept", "key", "value", "--cluster", &address]).await.check(0, &[]);
     let other = free_addresses(1).expect("a port").remove(0);

@@ -4,11 +4,11 @@
 use std::fs;
 use std::path::Path;
 
-use atomix_cli::cluster::Cluster;
 use rustix::process::Signal;
 
 use crate::support::data_directory::DataDirectory;
-use crate::support::run::{Output, WAIT, executable, run};
+use crate::support::run::{Output, WAIT, run};
+use crate::support::servers::cluster_with;
 
 /// Starts a server with a copy of a directory to which something was done.
 async fn start(address: &str, from: &Path, harm: impl FnOnce(&DataDirectory)) -> Output {
@@ -20,8 +20,7 @@ async fn start(address: &str, from: &Path, harm: impl FnOnce(&DataDirectory)) ->
 
 #[tokio::test]
 async fn of_a_data_directory_say_what_helps_and_say_it_once() {
-    let mut cluster = Cluster::start(&executable(), 1, &[]).expect("a server");
-    cluster.leader(WAIT).await.expect("a leader");
+    let mut cluster = cluster_with(1, &[]).await;
     let address = cluster.addresses().remove(0);
     run(&["map", "put", "/m", "key", "value", "--cluster", &address]).await.check(0, &[]);
     cluster.signal(0, Signal::TERM).expect("running");

@@ -8,7 +8,7 @@ use atomix_cli::cluster::free_addresses;
 use crate::support::http::ask;
 use crate::support::namespace::after;
 use crate::support::process::spawn;
-use crate::support::servers::answers;
+use crate::support::servers::{RELAXED_TIMING, answers};
 use crate::support::shell::Shell;
 
 #[tokio::test]
@@ -20,7 +20,7 @@ async fn a_full_cluster_remains_reachable_but_a_single_full_server_does_not() {
     let servers = [0, 1, 2].map(|n| {
         let line = format!(
             "serve --listen {} --bootstrap {all} --admin {} --data-dir {n}/data --segment-bytes 1000000 \
-             --election-timeout 1s..2s",
+             {RELAXED_TIMING}",
             addresses[n], admin[n]
         );
         let script = format!("mkdir {n}; mount -t tmpfs -o size=24m tmpfs {n}");

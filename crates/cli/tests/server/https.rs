@@ -7,6 +7,7 @@ use rustix::process::Signal;
 
 use crate::support::process::{Process, spawn};
 use crate::support::run::{WAIT, program};
+use crate::support::servers::RELAXED_TIMING;
 use crate::support::shell::Shell;
 
 const ADA: &str = "--cacert ca.pem --cert ada.pem --key ada.key";
@@ -37,7 +38,7 @@ impl Secured {
             shell.out(&format!("cert server {own} --out s{n}")).await;
             servers.push(shell.start(&format!(
                 "serve --config more.toml --listen {own} --bootstrap {all} --data-dir d{n} --http {http} \
-                 --tls-ca ca.pem --tls-cert s{n}.pem --tls-key s{n}.key"
+                 --tls-ca ca.pem --tls-cert s{n}.pem --tls-key s{n}.key {RELAXED_TIMING}"
             )));
         }
         for (name, value) in [

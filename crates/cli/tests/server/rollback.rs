@@ -8,6 +8,7 @@ use rustix::process::Signal;
 
 use crate::support::data_directory::{DataDirectory, names};
 use crate::support::run::{WAIT, executable, run};
+use crate::support::servers::status_of;
 
 /// Size of the log at which a server takes a snapshot.
 const SNAPSHOT_BYTES: usize = 20_000;
@@ -30,6 +31,7 @@ async fn restart(cluster: &mut Cluster, servers: [usize; 2]) {
 /// the others can send it only a snapshot that ends after its log.
 async fn rolled_back(is_compacted: bool) -> (Cluster, usize) {
     let options = ["--snapshot-log-bytes", &SNAPSHOT_BYTES.to_string(), "--segment-bytes", "65536"];
+    // These tests wait for many elections, so they keep the default election timeout.
     let mut cluster = Cluster::start(&executable(), 3, &options).expect("servers");
     let keeper = cluster.leader(WAIT).await.expect("a leader");
     let others = [(keeper + 1) % 3, (keeper + 2) % 3];
@@ -51,7 +53,7 @@ async fn rolled_back(is_compacted: bool) -> (Cluster, usize) {
         fs::remove_dir_all(cluster.directory(server)).expect("removed");
         fs::rename(copy.path(), cluster.directory(server)).expect("put back");
     }
-    let kept = until("a status", WAIT, async || cluster.status(keeper).await).await.expect("a status");
+    let kept = status_of(&cluster, keeper).await;
     cluster.signal(keeper, Signal::STOP).expect("frozen");
     // With the later term, the keeper would win the next election.
     loop {

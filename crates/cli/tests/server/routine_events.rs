@@ -3,11 +3,12 @@
 
 use std::process::Stdio;
 
-use atomix_cli::cluster::{Cluster, free_addresses};
+use atomix_cli::cluster::free_addresses;
 use tokio::process::{Child, Command};
 
 use crate::support::cases::overlap;
 use crate::support::run::{WAIT, executable, run};
+use crate::support::servers::cluster_with;
 
 /// A server of its own at this address, started by a shell with these words in front.
 fn serve(shell: &str, address: &str, more: &[&str], directory: &std::path::Path) -> Child {
@@ -44,8 +45,7 @@ async fn a_log_that_can_not_be_written_holds_up_no_server() {
 
 #[tokio::test]
 async fn a_server_whose_directory_is_gone_acknowledges_nothing() {
-    let mut cluster = Cluster::start(&executable(), 1, &[]).expect("a server");
-    cluster.leader(WAIT).await.expect("a leader");
+    let mut cluster = cluster_with(1, &[]).await;
     let address = cluster.addresses().remove(0);
     put(&address).await;
     std::fs::remove_dir_all(cluster.directory(0)).expect("removed");

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use atomix_cli::cluster::{Cluster, Entry, until};
 use serde_json::Value;
 
-use crate::support::run::{Output, WAIT, executable, run};
-use crate::support::servers::socket_threads;
+use crate::support::run::{Output, WAIT, run};
+use crate::support::servers::cluster_with;
 
 pub(crate) async fn cluster(servers: usize) -> Cluster {
-    let cluster = Cluster::start(&executable(), servers, &[socket_threads()]).expect("servers");
+    let cluster = cluster_with(servers, &[]).await;
     // A majority is not enough: the leader refuses a removal while a remaining voter has not answered yet.
     for server in 0..servers {
         cluster.caught_up(server, WAIT).await.expect("caught up");

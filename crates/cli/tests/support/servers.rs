@@ -1,11 +1,19 @@
 //! Starts servers and queries their admin addresses.
 
+use atomix::Status;
 use atomix_cli::cluster::{Cluster, until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::support::run::{WAIT, executable};
 use crate::support::shell::Shell;
+
+/// The flags with which a busy machine causes no election. The rarer heartbeats also halve the CPU time of idle
+/// servers. A new cluster starts just as quickly, because its first election doesn't wait for a timeout.
+pub(crate) const RELAXED_TIMING: &str = "--election-timeout=2s..3s --heartbeat=200ms";
+
+/// The flag for a session that a test waits out, and that a busy machine can still keep alive.
+pub(crate) const SHORT_SESSION: &str = "--session-timeout=3s";
 
 /// Returns the flag that turns socket threads on or off. Their default depends on the number of cores, so a machine
 /// would test only one of the two. The name of the test draws the value, so a failure can be repeated.
@@ -14,10 +22,17 @@ pub(crate) fn socket_threads() -> &'static str {
     ["--socket-threads=0", "--socket-threads=2"][sum % 2]
 }
 
+/// Starts servers with additional flags, and waits for a leader.
+pub(crate) async fn cluster_with(servers: usize, flags: &[&str]) -> Cluster {
+    let all = RELAXED_TIMING.split(' ').chain([socket_threads()]).chain(flags.iter().copied());
+    let cluster = Cluster::start(&executable(), servers, &Vec::from_iter(all)).expect("servers");
+    cluster.leader(WAIT).await.expect("a leader");
+    cluster
+}
+
 /// Starts servers, and waits for a leader. Also returns the value for `--cluster`.
 pub(crate) async fn cluster(servers: usize) -> (Cluster, String) {
-    let cluster = Cluster::start(&executable(), servers, &[socket_threads()]).expect("servers");
-    cluster.leader(WAIT).await.expect("a leader");
+    let cluster = cluster_with(servers, &[]).await;
     let all = cluster.addresses().join(",");
     (cluster, all)
 }
@@ -28,6 +43,11 @@ pub(crate) async fn served() -> (Cluster, Shell) {
     let mut shell = Shell::new();
     shell.export("ATOMIX_CLUSTER", &all);
     (cluster, shell)
+}
+
+/// Returns the status of a running server. On a busy machine, a single request can time out.
+pub(crate) async fn status_of(cluster: &Cluster, server: usize) -> Status {
+    until("a status", WAIT, async || cluster.status(server).await).await.expect("a status")
 }
 
 /// Repeats a request until its response has a status and some words.

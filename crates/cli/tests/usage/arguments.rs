@@ -1,8 +1,9 @@
 //! Tests the help text, and the errors that the binary reports before it contacts a cluster.
 
-use atomix_cli::cluster::{Cluster, free_addresses};
+use atomix_cli::cluster::free_addresses;
 
-use crate::support::run::{WAIT, executable, run};
+use crate::support::run::run;
+use crate::support::servers::cluster_with;
 
 #[tokio::test]
 async fn help_has_examples() {
@@ -123,8 +124,7 @@ async fn a_data_directory_below_a_regular_file_exits_with_6() {
 
 #[tokio::test]
 async fn a_data_directory_in_use_exits_with_6() {
-    let cluster = Cluster::start(&executable(), 1, &[]).expect("a server");
-    cluster.leader(WAIT).await.expect("a leader");
+    let cluster = cluster_with(1, &[]).await;
     let address = free_addresses(1).expect("a port").remove(0);
     let directory = cluster.directory(0);
     let directory = directory.to_str().expect("a name");

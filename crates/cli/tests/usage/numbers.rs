@@ -11,7 +11,8 @@ use tokio::time::timeout;
 
 use crate::support::http::{ask, open_session, send};
 use crate::support::jobs::listed;
-use crate::support::run::{WAIT, executable};
+use crate::support::run::WAIT;
+use crate::support::servers::cluster_with;
 use crate::support::shell::Shell;
 
 const SUBMISSION: &str = r#"{"then":[{"op":"tasks\u0020submit","path":"/t","value":7}]}"#;
@@ -36,8 +37,7 @@ const WRITES: [(&str, &str); 14] = [
 
 /// Starts a server from a backup, and returns a shell that uses it.
 pub(super) async fn restored(flags: &[&str]) -> (Cluster, Shell) {
-    let mut cluster = Cluster::start(&executable(), 1, flags).expect("a server");
-    cluster.leader(WAIT).await.expect("a leader");
+    let mut cluster = cluster_with(1, flags).await;
     let mut shell = Shell::new();
     shell.export("ATOMIX_CLUSTER", &cluster.addresses().join(","));
     shell.out("backup first").await;

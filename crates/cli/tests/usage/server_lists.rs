@@ -3,12 +3,12 @@
 use atomix_cli::cluster::{Cluster, free_addresses};
 use atomix_cli::exit::Exit;
 
-use crate::support::run::{WAIT, command, executable, run};
+use crate::support::run::{command, run};
+use crate::support::servers::{cluster_with, status_of};
 
 #[tokio::test]
 async fn a_list_whose_meaning_is_clear_works() {
-    let cluster = Cluster::start(&executable(), 1, &[]).expect("a server");
-    cluster.leader(WAIT).await.expect("a leader");
+    let cluster = cluster_with(1, &[]).await;
     let address = cluster.addresses().remove(0);
     for list in [
         format!(" {address}, {address},"),
@@ -50,13 +50,12 @@ async fn servers_read_their_lists_as_people_write_them() {
 async fn servers_of_different_clusters_are_refused_by_name() {
     let mut clusters = Vec::new();
     for _ in 0..2 {
-        let cluster = Cluster::start(&executable(), 1, &[]).expect("a server");
-        cluster.leader(WAIT).await.expect("a leader");
+        let cluster = cluster_with(1, &[]).await;
         clusters.push(cluster);
     }
     let mut words = vec!["different clusters".to_owned()];
     for cluster in &clusters {
-        let id = cluster.status(0).await.and_then(|status| status.cluster).expect("a cluster");
+        let id = status_of(cluster, 0).await.cluster.expect("a cluster");
         words.push(format!("{id}: {}", cluster.addresses()[0]));
     }
     let words: Vec<&str> = words.iter().map(String::as_str).collect();

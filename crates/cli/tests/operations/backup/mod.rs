@@ -11,10 +11,11 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use atomix::{Atomix, DistributedMap};
-use atomix_cli::cluster::{Cluster, free_addresses};
+use atomix_cli::cluster::free_addresses;
 use tokio::process::Child;
 
-use crate::support::run::{WAIT, command, executable, run};
+use crate::support::run::{WAIT, command, run};
+use crate::support::servers::cluster_with;
 
 /// The first server of a new cluster.
 fn serve(address: &str, directory: &Path) -> Child {
@@ -38,7 +39,7 @@ fn text(path: &Path) -> &str {
 
 #[tokio::test]
 async fn a_backup_under_load_has_all_that_was_acknowledged_before() {
-    let mut cluster = Cluster::start(&executable(), 3, &[]).expect("servers");
+    let mut cluster = cluster_with(3, &[]).await;
     let leader = cluster.leader(WAIT).await.expect("a leader");
     let addresses = cluster.addresses();
     let client = Atomix::builder().operation_timeout(Duration::from_secs(3));
@@ -86,7 +87,7 @@ async fn a_backup_under_load_has_all_that_was_acknowledged_before() {
 
 #[tokio::test]
 async fn others_join_what_was_restored_from_a_survivor() {
-    let mut cluster = Cluster::start(&executable(), 3, &[]).expect("servers");
+    let mut cluster = cluster_with(3, &[]).await;
     let leader = cluster.leader(WAIT).await.expect("a leader");
     let all = cluster.addresses().join(",");
     run(&["map", "put", "/m", "key", "value", "--cluster", &all]).await.check(0, &[]);
