@@ -6,12 +6,22 @@ use std::time::Duration;
 use atomix::{Cluster, Replica, ReplicaBuilder};
 use atomix_storage::MemoryStorage;
 
+/// Gives a server that runs in real time an election timeout that is long enough for a busy machine.
+///
+/// A new cluster starts just as quickly, because its first election doesn't wait for a timeout.
+pub fn relaxed(server: ReplicaBuilder) -> ReplicaBuilder {
+    server
+        .election_timeout(Duration::from_secs(2), Duration::from_secs(3))
+        .heartbeat(Duration::from_millis(200))
+}
+
 /// Starts servers with data directories below a folder.
 ///
 /// # Panics
 /// If the cluster does not start.
 pub async fn on_disk(servers: usize, folder: &Path) -> Cluster {
-    let builder = Cluster::dev(servers).data_dir(folder).configure(|_, server| server.segment_bytes(1 << 20));
+    let builder =
+        Cluster::dev(servers).data_dir(folder).configure(|_, server| relaxed(server).segment_bytes(1 << 20));
     builder.await.expect("the cluster starts")
 }
 

@@ -3,7 +3,7 @@
 //!
 //! | Item | Purpose |
 //! |---|---|
-//! | [`ClusterExt`], [`on_disk`] | Convenience helpers for [`atomix::Cluster`] |
+//! | [`ClusterExt`], [`on_disk`], [`relaxed`] | Convenience helpers for [`atomix::Cluster`] |
 //! | [`Cable`] | A client's network, which a test can slow down or disconnect |
 //! | [`Process`] | A child process that runs part of a test |
 
@@ -14,5 +14,5 @@ mod cluster;
 mod process;
 
 pub use cable::Cable;
-pub use cluster::{ClusterExt, on_disk};
+pub use cluster::{ClusterExt, on_disk, relaxed};
 pub use process::Process;

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::support::paused::paused_options;
 use crate::support::{SESSION, Script, Server, options};
 use atomix_client::{Client, ClientError, ClientOptions, status};
 use atomix_protocol::client::{ClientResponse, Consistency};
@@ -13,6 +14,13 @@ use atomix_protocol::{Address, ClusterId, GroupId, Index, Sequence, ServerId};
 use atomix_session::{NotDone, Session, SessionError, SessionState};
 use atomix_transport::{MemoryNetwork, Transport};
 use bytes::Bytes;
+
+/// Returns the options for a test with a paused clock.
+fn paused(servers: &[&str]) -> ClientOptions {
+    let mut options = options(servers);
+    options.host = paused_options().host;
+    options
+}
 
 /// Submits a command without regard to its sequence.
 fn submit(session: &Arc<dyn Session>, command: impl Into<Bytes>) -> atomix_session::Completion {
@@ -53,10 +61,10 @@ async fn a_full_window_is_busy_at_once() {
     assert_eq!(numbers, [], "it has no sequence");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nobody_answers_in_time() {
     let network = MemoryNetwork::new();
-    let mut options = options(&["a", "b"]);
+    let mut options = paused(&["a", "b"]);
     options.connect_timeout = Duration::from_millis(100);
     let error = Client::connect(options, Arc::new(network.clone())).await.expect_err("no server listens");
     let expected = [Address::from("a"), Address::from("b")];
@@ -67,7 +75,7 @@ async fn nobody_answers_in_time() {
 }
 
 /// If a server refuses new sessions, the client reports the server's reason and not a time-out.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_client_that_gets_no_session_learns_why() {
     let network = MemoryNetwork::new();
     let mut full = network.listen("full").await.expect("the address is free");
@@ -85,7 +93,7 @@ async fn a_client_that_gets_no_session_learns_why() {
         let mut said = [hello, refused].map(|frame| frame.encode(GroupId::DEFAULT)).to_vec();
         connection.sender.send(&mut said).await.expect("it stands");
     };
-    let mut options = options(&["full"]);
+    let mut options = paused(&["full"]);
     options.connect_timeout = Duration::from_millis(100);
     let (error, ()) = tokio::join!(Client::connect(options, Arc::new(network.clone())), refuse);
     let error = error.expect_err("no session");
@@ -147,11 +155,11 @@ async fn a_sequence_is_told_at_the_call() {
     assert_eq!(numbers.len(), 3);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn closing_waits_for_the_cluster() {
     let network = MemoryNetwork::new();
     Server::start(&network, "server", Script::Silent).await;
-    let mut options = options(&["server"]);
+    let mut options = paused(&["server"]);
     options.session_timeout = Duration::from_millis(200);
     let client = Client::connect(options, Arc::new(network)).await.expect("connected");
     let session: Arc<dyn Session> = client.session();
@@ -159,7 +167,7 @@ async fn closing_waits_for_the_cluster() {
     assert_eq!(session.state(), SessionState::Closed);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_status_of_one_server() {
     let network = MemoryNetwork::new();
     Server::start(&network, "server", Script::Silent).await;

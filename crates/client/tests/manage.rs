@@ -115,7 +115,7 @@ fn requests(told: &mut mpsc::UnboundedReceiver<ManageAction>) -> usize {
     std::iter::from_fn(|| told.try_recv().ok()).count()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_leader_that_is_named_is_asked() {
     let network = MemoryNetwork::new();
     let mut follower = server(&network, "follower", [not_leader(Some("leader"))]).await;
@@ -126,7 +126,7 @@ async fn the_leader_that_is_named_is_asked() {
     assert_eq!((requests(&mut follower), requests(&mut leader)), (1, 0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_operators_request_waits_for_a_leader() {
     let network = MemoryNetwork::new();
     let nobody = ClientResponse::NotLeader { leader: None, term: Term(4) };
@@ -146,7 +146,7 @@ async fn an_operators_request_waits_for_a_leader() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn two_that_name_each_other_do_not_keep_it_from_the_third() {
     let network = MemoryNetwork::new();
     let mut a = server(&network, "a", [not_leader(Some("b"))]).await;
@@ -156,7 +156,7 @@ async fn two_that_name_each_other_do_not_keep_it_from_the_third() {
     assert_eq!(requests(&mut a), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_change_whose_answer_is_lost_is_unknown_and_not_asked_for_again() {
     for action in [change(), ManageAction::Transfer(None)] {
         let network = MemoryNetwork::new();
@@ -167,7 +167,7 @@ async fn a_change_whose_answer_is_lost_is_unknown_and_not_asked_for_again() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_change_that_is_not_answered_in_time_is_unknown() {
     let network = MemoryNetwork::new();
     let mut server = server(&network, "server", [Script::Silent]).await;
@@ -175,7 +175,7 @@ async fn a_change_that_is_not_answered_in_time_is_unknown() {
     assert_eq!(requests(&mut server), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_plan_whose_answer_is_lost_is_asked_for_again() {
     let network = MemoryNetwork::new();
     let plan = ManageAction::Plan(Change::default());
@@ -186,7 +186,7 @@ async fn a_plan_whose_answer_is_lost_is_asked_for_again() {
     assert_eq!(requests(&mut server), 2);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn refusals_of_a_leader_are_outcomes() {
     for outcome in [
         ManageOutcome::ChangeRefused(ChangeRefused::Pending(Index(7))),
@@ -200,7 +200,7 @@ async fn refusals_of_a_leader_are_outcomes() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refusal_that_ends_soon_is_returned_only_if_it_lasts() {
     for refusal in [
         ManageOutcome::ChangeRefused(ChangeRefused::NotEstablished),
@@ -215,7 +215,7 @@ async fn a_refusal_that_ends_soon_is_returned_only_if_it_lasts() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_request_that_is_refused_was_not_done() {
     let network = MemoryNetwork::new();
     let refused = ClientResponse::Refused { detail: "not for you".into() };
@@ -226,7 +226,7 @@ async fn a_request_that_is_refused_was_not_done() {
     assert!(error.to_string().contains("not for you"), "{error}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_server_of_another_cluster_gets_no_request() {
     let network = MemoryNetwork::new();
     let mut told = server(&network, "a", [Script::Says(changed())]).await;
@@ -237,7 +237,7 @@ async fn a_server_of_another_cluster_gets_no_request() {
     assert_eq!(ask(ClusterId(1), LONG).await.expect("an answer"), changed());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn without_a_leader_nothing_was_changed() {
     let network = MemoryNetwork::new();
     let _follower = server(&network, "follower", [not_leader(Some("gone"))]).await;

@@ -4,6 +4,7 @@ mod damage;
 mod ending;
 mod load;
 mod monitoring;
+mod paused;
 mod rejoining;
 mod sealing;
 
@@ -65,12 +66,24 @@ async fn start(
     Server::start(options, transport, Box::new(storage.clone()), Box::new(Nothing)).await
 }
 
+/// Returns the options of a server that follows the test's clock. On the real clock, its election timeout is
+/// long enough for a busy machine.
+fn options_for(address: &str, bootstrap: &[&str]) -> ServerOptions {
+    let mut options = ServerOptions::new(address, bootstrap.iter().copied());
+    if atomix_server::is_clock_paused() {
+        options.host = Arc::new(paused::PausedHost { boot: tokio::time::Instant::now() });
+    } else {
+        options.election_timeout = (Duration::from_secs(2), Duration::from_secs(3));
+    }
+    options
+}
+
 fn alone() -> ServerOptions {
-    ServerOptions::new("here", ["here"])
+    options_for("here", &["here"])
 }
 
 async fn within<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(20), future).await.expect("in time")
+    tokio::time::timeout(Duration::from_secs(60), future).await.expect("in time")
 }
 
 #[tokio::test]
@@ -109,13 +122,13 @@ async fn dropping_it_stops_it() {
     within(async { while statuses.changed().await.is_ok() {} }).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_is_shut_down_has_handed_over() {
     let network = MemoryNetwork::new();
     let names = ["one", "two", "three"];
     let mut servers = Vec::new();
     for name in names {
-        let options = ServerOptions::new(name, names);
+        let options = options_for(name, &names);
         servers.push(start(&network, &MemoryStorage::new(), options).await.expect("it starts"));
     }
     for server in &servers {
@@ -133,12 +146,12 @@ async fn a_leader_that_is_shut_down_has_handed_over() {
     assert_eq!(next.expect("it runs").term, term.next());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_server_joins_a_cluster_and_votes() {
     let network = MemoryNetwork::new();
     let first = start(&network, &MemoryStorage::new(), alone()).await.expect("it starts");
     within(first.ready()).await.expect("it leads");
-    let mut options = ServerOptions::new::<Address>("there", []);
+    let mut options = options_for("there", &[]);
     options.join = vec!["here".into()];
     options.priority = 3;
     let second = start(&network, &MemoryStorage::new(), options).await.expect("it starts");

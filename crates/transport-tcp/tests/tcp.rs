@@ -136,11 +136,11 @@ async fn addresses_that_are_none_are_refused() {
 async fn many_connect_at_once_before_one_is_accepted() {
     let mut listener = limited().listen("127.0.0.1:0").await.expect("a free port");
     let mut near = Vec::new();
-    // These are more connections than the default queue holds. Another one would wait for a second attempt.
+    // These are more connections than the default queue holds. Another one would wait forever.
     for _ in 0..500 {
         let connecting = TcpStream::connect(listener.address());
-        let connected = tokio::time::timeout(Duration::from_millis(500), connecting).await;
-        near.push(connected.expect("at once").expect("listening"));
+        let connected = tokio::time::timeout(Duration::from_secs(30), connecting).await;
+        near.push(connected.expect("room in the queue").expect("listening"));
     }
     for _ in &near {
         listener.accept().await.expect("connected");

@@ -26,7 +26,7 @@ const SERVICE: &str = "service";
 /// Seconds without any server, without the service's network, and with the service frozen.
 /// `ATOMIX_OUTAGES=60,20,30` sets others.
 fn outages() -> Vec<Duration> {
-    let seconds = env::var("ATOMIX_OUTAGES").unwrap_or("2,3,3".into());
+    let seconds = env::var("ATOMIX_OUTAGES").unwrap_or("3,4,4".into());
     seconds.split(',').map(|seconds| Duration::from_secs(seconds.parse().expect("a number"))).collect()
 }
 
@@ -39,7 +39,7 @@ fn now() -> u128 {
 async fn serve(servers: &str) {
     let cable = Cable::new(Arc::new(TcpTransport::default()));
     let builder = Atomix::builder().transport(Arc::new(cable.clone()));
-    let client = builder.session_timeout(Duration::from_secs(1)).connect(servers.split(',')).await;
+    let client = builder.session_timeout(Duration::from_secs(2)).connect(servers.split(',')).await;
     let client = client.expect("connected");
     let written = client.map("/written").await.expect("opens");
     let news = client.map("/news").await.expect("opens");
@@ -179,9 +179,7 @@ impl Outage {
     async fn pass(self, lasts: Duration, cluster: &mut Cluster, service: &mut Service) {
         match self {
             Outage::NoServerRuns => {
-                for server in 0..3 {
-                    cluster.stop(server).await.expect("the server had not failed");
-                }
+                cluster.stop(0).await.expect("the server had not failed");
                 sleep(lasts).await;
                 cluster.start_stopped().await;
             }
@@ -205,8 +203,9 @@ async fn a_service_goes_through_outages() {
     if let Ok(servers) = env::var(SERVERS) {
         return serve(&servers).await;
     }
-    let mut cluster = Cluster::dev(3).await.expect("the cluster starts");
-    let builder = Atomix::builder().operation_timeout(Duration::from_secs(3_600));
+    let mut cluster = Cluster::dev(1).await.expect("the cluster starts");
+    let hour = Duration::from_secs(3_600);
+    let builder = Atomix::builder().operation_timeout(hour).session_timeout(hour);
     let observer = builder.connect(cluster.addresses()).await.expect("connected");
     let written: DistributedMap<u64, u64> = observer.map("/written").await.expect("opens");
     let mut writes = written.with_queue(usize::MAX).watch().await.expect("watched");

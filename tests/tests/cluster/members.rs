@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use atomix::admin::{Change, ManageAction, ManageOutcome, manage};
+use atomix::admin::{Change, ManageAction, ManageOutcome, manage_over};
 use atomix::{Cluster, DistributedMap, Error, MemberKind, Replica, ServerId, Status};
 use atomix_cli::cluster::free_addresses;
-use atomix_tests::{ClusterExt as _, on_disk};
+use atomix_tests::{ClusterExt as _, on_disk, relaxed};
 use tokio::time::timeout;
 
 type Map = DistributedMap<u64, u64>;
@@ -42,7 +42,8 @@ async fn a_fourth_server_joins_a_cluster_that_is_written_to() {
 
     let address = free_addresses(1).expect("a port").remove(0);
     let folder = tempfile::tempdir().expect("a folder");
-    let builder = || Replica::builder(address.as_str()).data_dir(folder.path()).segment_bytes(1 << 20);
+    let builder =
+        || relaxed(Replica::builder(address.as_str())).data_dir(folder.path()).segment_bytes(1 << 20);
     let fourth = builder().join(cluster.addresses()).await.expect("it starts");
     let status = until(&fourth, "vote", Status::is_ready).await;
     assert_eq!(
@@ -76,22 +77,18 @@ async fn a_fourth_server_joins_a_cluster_that_is_written_to() {
 
 /// The servers of three are replaced one by one while a client uses its session. None of those that it was
 /// started with is left when the leader is lost.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_client_outlives_every_server_that_it_knew() {
-    let founders = tempfile::tempdir().expect("a folder");
-    let mut cluster = on_disk(3, founders.path()).await;
+    let mut cluster = Cluster::dev(3).await.expect("the cluster starts");
     let client = cluster.client().await.expect("connected");
     let map: Map = client.map("/numbers").await.expect("the map opens");
     map.put(&0, &0).await.expect("done");
-    let folder = tempfile::tempdir().expect("a folder");
     let old = cluster.address_list();
-    let addresses = free_addresses(3).expect("ports");
+    let addresses = ["four", "five", "six"];
     let old: Vec<&str> = old.split(',').collect();
     let mut later = Vec::new();
-    for (number, address) in addresses.iter().enumerate() {
-        let builder = Replica::builder(address.as_str()).segment_bytes(1 << 20);
-        let builder = builder.data_dir(folder.path().join(number.to_string()));
-        let replica = builder.join(old.clone()).await.expect("it starts");
+    for address in addresses {
+        let replica = cluster.newcomer(address).join(old.clone()).await.expect("it starts");
         // One change at a time: the next is refused until this one is committed.
         until(&replica, "vote", |status| {
             status.votes && !status.joint && status.committed_configuration == status.configuration_index
@@ -100,10 +97,10 @@ async fn a_client_outlives_every_server_that_it_knew() {
         later.push(replica);
     }
     let expected = later[2].status().configuration_index;
-    let all: Vec<&str> = addresses.iter().map(String::as_str).chain(old.iter().copied()).collect();
+    let all: Vec<&str> = addresses.into_iter().chain(old.iter().copied()).collect();
     let founders = [1, 2, 3].map(ServerId).to_vec();
     let change = ManageAction::Change(Change { expected, remove: founders, ..Change::default() });
-    let outcome = manage(all, change, LIMIT).await.expect("the leader is reached");
+    let outcome = manage_over(cluster.transport(), all, change, LIMIT).await.expect("the leader is reached");
     assert!(matches!(outcome, ManageOutcome::Changed(_)), "{outcome:?}");
     map.put(&1, &1).await.expect("done");
     for server in 0..3 {
@@ -145,24 +142,15 @@ async fn joining_through_nobody_is_refused() {
     assert!(matches!(error, Error::Settings(_)), "{error}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_client_of_a_listed_server_without_its_directory_uses_the_other_servers() {
-    let list = ["one", "two", "three"];
-    let network = Arc::new(atomix_transport::MemoryNetwork::new());
-    let start = async |address: &str| {
-        let storage = Box::new(atomix_storage::MemoryStorage::new());
-        let builder = Replica::builder(address).transport(network.clone()).storage(storage);
-        builder.bootstrap(list).await.expect("it starts")
-    };
-    let (first, second, third) = (start("one").await, start("two").await, start("three").await);
-    for replica in [&first, &second, &third] {
-        replica.ready().await.expect("it runs");
-    }
-    let map: Map = first.atomix().map("/numbers").await.expect("the map opens");
+    let mut cluster = Cluster::dev(3).await.expect("the cluster starts");
+    let map: Map = cluster.running(0).atomix().map("/numbers").await.expect("the map opens");
     map.put(&0, &7).await.expect("done");
-    third.shutdown().await.expect("it had not failed");
+    cluster.stop(2).await.expect("the server had not failed");
 
-    let outside = start("three").await;
+    let list = cluster.addresses();
+    let outside = cluster.newcomer(list[2].as_str()).bootstrap(list.clone()).await.expect("it starts");
     let map: Map = outside.atomix().map("/numbers").await.expect("the map opens");
     assert_eq!(map.get(&0).await.expect("answered"), Some(7));
     assert_eq!(outside.status().cluster, None);

@@ -21,7 +21,7 @@ async fn restarted(cluster: &mut Cluster) {
 }
 
 // Rule: S12 S13
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn clients_that_have_seen_more_learn_it_and_no_lock_has_two_holders() {
     let folder = tempfile::tempdir().expect("a directory");
     let (data, copy) = (folder.path().join("server-0"), folder.path().join("copy"));

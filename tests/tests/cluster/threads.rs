@@ -7,7 +7,7 @@ use std::time::Duration;
 use atomix::doctor::{Doctor, Finding, Subject};
 use atomix::resource::prelude::*;
 use atomix::{Atomix, Cluster, Term};
-use atomix_tests::ClusterExt as _;
+use atomix_tests::{ClusterExt as _, relaxed};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
@@ -125,7 +125,7 @@ async fn w1_a_slow_command_costs_no_election_and_no_lock_and_the_doctor_names_it
 
 #[tokio::test]
 async fn socket_threads_serve_clients_and_peers_and_free_the_address_at_the_end() -> Test {
-    let mut cluster = Cluster::dev(3).configure(|_, builder| builder.socket_threads(2)).await?;
+    let mut cluster = Cluster::dev(3).configure(|_, builder| relaxed(builder).socket_threads(2)).await?;
     let counter = cluster.client().await?.long("/counter").await?;
     for server in 0..3 {
         let additions = Vec::from_iter((0..500).map(|_| counter.add_and_get(1)));

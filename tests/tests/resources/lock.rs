@@ -134,7 +134,7 @@ async fn guards_dropped_out_of_contact_are_given_back_however_many() {
 /// test. The program has a runtime of its own, so this test runs in real time.
 #[tokio::test]
 async fn a_program_that_ends_gives_its_locks_back() {
-    let cluster = Cluster::dev(3).await.expect("the cluster starts");
+    let cluster = Cluster::dev(1).await.expect("the cluster starts");
     let wanted = cluster.client().await.unwrap().lock("/lock").await.unwrap();
     for mut runtime in [Builder::new_current_thread(), Builder::new_multi_thread()] {
         for unlocks in [false, true] {

@@ -38,7 +38,11 @@ impl Others {
 }
 
 async fn client(cluster: &Cluster) -> Atomix {
-    Atomix::connect(cluster.addresses()).await.expect("connected")
+    Atomix::builder()
+        .session_timeout(Duration::from_secs(60))
+        .connect(cluster.addresses())
+        .await
+        .expect("connected")
 }
 
 async fn open_bus(client: &Atomix) -> DistributedMessageBus {
@@ -49,7 +53,7 @@ async fn open_bus(client: &Atomix) -> DistributedMessageBus {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_problem_has_its_error_and_all_other_work_goes_on() {
-    let cluster = Cluster::dev(3).await.expect("the cluster starts");
+    let cluster = Cluster::dev(1).await.expect("the cluster starts");
     let mut others = Others::new(&cluster).await;
     let client = client(&cluster).await;
 

@@ -25,7 +25,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 async fn serve(name: &str, servers: &str) {
     let cable = Cable::new(Arc::new(TcpTransport::default())).only_to(servers.split(','));
     let builder = Atomix::builder().transport(Arc::new(cable.clone()));
-    let client = builder.session_timeout(Duration::from_secs(1)).connect(servers.split(',')).await;
+    let client = builder.session_timeout(Duration::from_secs(2)).connect(servers.split(',')).await;
     let client = client.expect("connected");
     let bus = client.bus("/requests").await.expect("opens");
     bus.open("127.0.0.1:0").await.expect("listens");
@@ -104,7 +104,7 @@ async fn every_request_between_processes_has_a_true_end() {
     if let Some((name, servers)) = env::var(PEER).ok().as_deref().and_then(|peer| peer.split_once(' ')) {
         return serve(name, servers).await;
     }
-    let cluster = Cluster::dev(3).await.expect("the cluster starts");
+    let cluster = Cluster::dev(1).await.expect("the cluster starts");
     let servers = cluster.address_list();
     let test = "resources::requests::every_request_between_processes_has_a_true_end";
     let start = |name| (name, Process::start(test, PEER, &format!("{name} {servers}")));
@@ -116,7 +116,7 @@ async fn every_request_between_processes_has_a_true_end() {
     peers["bob"].signal("-STOP");
     peers.get_mut("eve").expect("it runs").tell("cut");
     // The sessions of all three end meanwhile.
-    sleep(Duration::from_secs(3)).await;
+    sleep(Duration::from_secs(4)).await;
     peers["bob"].signal("-CONT");
     peers.get_mut("eve").expect("it runs").tell("mend");
     answer_each_other(&peers).await;

@@ -99,7 +99,7 @@ async fn is_repaired(error: StorageError) {
     within(server.shutdown()).await.expect("it had not failed");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn d11_a_failed_read_of_any_storage_is_followed_by_a_snapshot() {
     let text = || "a bad sector".to_owned();
     tokio::join!(is_repaired(StorageError::Corrupt(text())), is_repaired(StorageError::Failed(text())));

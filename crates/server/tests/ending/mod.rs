@@ -127,13 +127,13 @@ fn after_the_end_of_its_runtime() {
     assert_ended(&server.status(), "stopped", "shut down");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn after_its_removal() {
     let recorded = Recorded::default();
     let _installed = metrics::set_default_local_recorder(&recorded);
     let network = MemoryNetwork::new();
     let server = leader(&network).await;
-    let mut options = ServerOptions::new::<Address>("there", []);
+    let mut options = options_for("there", &[]);
     options.join = vec!["here".into()];
     let other = start(&network, &MemoryStorage::new(), options).await.expect("it starts");
     within(other.ready()).await.expect("it has joined");

@@ -94,7 +94,7 @@ impl Storage for Pausing {
 }
 
 async fn start_from_seed(network: &MemoryNetwork, address: &str, storage: impl Storage + 'static) -> Server {
-    let mut options = ServerOptions::new::<Address>(address, []);
+    let mut options = options_for(address, &[]);
     options.seeds = vec!["here".into()];
     options.voters = 1;
     options.standbys = 1;

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 
 use atomix_protocol::peer::SnapshotMeta;
-use atomix_protocol::{Address, Entry, Index, MemberKind, WriteBatch};
-use atomix_server::{Remains, Server, ServerError, ServerOptions, StopReason};
+use atomix_protocol::{Entry, Index, MemberKind, WriteBatch};
+use atomix_server::{Remains, Server, ServerError, StopReason};
 use atomix_storage::{MemoryStorage, Recovered, SnapshotWriter, Storage, StorageError, StorageReader};
 use atomix_transport::MemoryNetwork;
 use parking_lot::Mutex;
 
-use crate::{Nothing, alone, start, within};
+use crate::{Nothing, alone, options_for, start, within};
 
 #[derive(Clone, Default)]
 struct OwnStorage {
@@ -46,7 +46,7 @@ impl Storage for OwnStorage {
 }
 
 async fn start_learner(network: &MemoryNetwork, storage: &OwnStorage) -> Result<Server, ServerError> {
-    let mut options = ServerOptions::new::<Address>("there", []);
+    let mut options = options_for("there", &[]);
     options.join = vec!["here".into()];
     options.kind = MemberKind::Learner;
     Server::start(options, Arc::new(network.clone()), Box::new(storage.clone()), Box::new(Nothing)).await
@@ -104,7 +104,7 @@ fn check_reason(error: &ServerError) {
     assert!(matches!(error, ServerError::MustStop(StopReason::Contradicted(_))), "{error}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn r9_a_server_with_a_full_disk_ends_only_when_its_storage_is_sealed() {
     let mut storage = OwnStorage::default();
     let (learner, lost) = contradicted(&storage, StorageError::Full("a term".into())).await;
@@ -118,7 +118,7 @@ async fn r9_a_server_with_a_full_disk_ends_only_when_its_storage_is_sealed() {
     assert!(Remains::of(&mut storage).expect("a log").entries.contains(&lost));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn r9_a_server_that_cannot_seal_its_storage_still_shuts_down() {
     for refusal in [StorageError::Full, StorageError::Failed] {
         let mut storage = OwnStorage::default();

@@ -18,7 +18,9 @@ async fn hall(cluster: &Cluster) -> (Atomix, DistributedHall) {
 #[tokio::test]
 async fn what_two_clients_bought_is_there_after_a_restart() {
     let executable = Path::new(env!("CARGO_BIN_EXE_theatre"));
-    let mut cluster = Cluster::start(executable, 3, &["--snapshot-log-bytes", "2000"]).expect("servers");
+    // A busy machine must not cause an election.
+    let flags = ["--snapshot-log-bytes=2000", "--election-timeout=1s..2s"];
+    let mut cluster = Cluster::start(executable, 3, &flags).expect("servers");
     cluster.leader(WAIT).await.expect("a leader");
     {
         let ((_ada, ada), (_bob, bob)) = (hall(&cluster).await, hall(&cluster).await);
