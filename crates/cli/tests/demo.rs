@@ -88,7 +88,7 @@ async fn under_way(place: &Path, words: &str) -> (Child, u32) {
         }
         false
     };
-    assert!(tokio::time::timeout(WAIT, begun).await.expect("in time"), "the demo ended early");
+    assert!(tokio::time::timeout(WHOLE_DEMO, begun).await.expect("in time"), "the demo ended early");
     assert!(processes_in(place).len() >= 4, "three servers and a guard");
     // What it goes on to say is for nobody, but must not block it.
     tokio::spawn(async move { while let Ok(Some(_)) = out.next_line().await {} });

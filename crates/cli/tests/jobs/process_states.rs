@@ -102,7 +102,7 @@ fn supervisor_of(holder: &Process) -> Pid {
 #[tokio::test]
 async fn a_job_in_any_state_ends_with_its_killed_holder() {
     let ((cluster, all), compiled) = (cluster(1).await, with_program());
-    overlap(STATES.len(), STATES, async |state| {
+    overlap(3, STATES, async |state| {
         let shell = Shell::new();
         fs::hard_link(compiled.path("job"), shell.path("job")).expect("a link");
         let lock = format!("/{state}");
