@@ -162,7 +162,9 @@ async fn a_job_ends_with_the_proc_of_another_namespace() {
 #[tokio::test]
 async fn a_job_ends_although_no_file_can_be_opened() {
     let ((cluster, all), shell) = (cluster(1).await, with_program());
-    let holder = begin(&shell, command(&holding(&all, "/l", "deep"))).await;
+    // Without `/proc`, the supervisor kills one generation at a time, which takes seconds on a busy machine.
+    let times = ["--session-timeout", "12s", "--grace", "1s"];
+    let holder = begin(&shell, command(&lock_run(&all, "/l", &times, &["./job", "deep"]))).await;
     let none = Rlimit { current: Some(0), maximum: Some(0) };
     prlimit(Some(supervisor_of(&holder)), Resource::Nofile, none).expect("a limit");
     holder.signal(Signal::KILL);
