@@ -39,6 +39,7 @@ pub(super) fn build(release: &Release) -> Result<PathBuf> {
         fs::write(source.join("Cargo.toml"), manifest)?;
         // With other profiles, cargo would compile the dependencies again.
         copy_profiles(root(), &source)?;
+        leave_unoptimized(&source)?;
         println!("released: building the server of {}", release.name);
         share_dependencies(&source)?;
         let shared = target_directory()?;
@@ -48,6 +49,16 @@ pub(super) fn build(release: &Release) -> Result<PathBuf> {
         pass(build.current_dir(source).envs(folders).env_remove(xtask::LINTER_VARIABLE))?;
     }
     Ok(binary)
+}
+
+/// Removes the optimization of the release's own crates, which would take longer than its servers run.
+fn leave_unoptimized(source: &Path) -> Result<()> {
+    let manifest = fs::read_to_string(source.join("Cargo.toml"))?;
+    let is_kept = |line: &&str| !(line.starts_with("atomix-") && line.contains(".opt-level"));
+    Ok(fs::write(
+        source.join("Cargo.toml"),
+        String::from_iter(manifest.split_inclusive('\n').filter(is_kept)),
+    )?)
 }
 
 /// Gives the dependencies in `source` the versions and features that they have in this tree, so that cargo
