@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use atomix::{Cluster, DistributedMap, Limit};
-use atomix_http::{Gateway, Limits};
+use atomix_http::Limits;
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use serde::{Deserialize, Serialize};
@@ -17,6 +17,7 @@ struct Price {
     note: Option<String>,
 }
 
+/// This test runs in real time to cover a write and a read over sockets.
 #[tokio::test]
 async fn a_map_is_shared_with_rust() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
@@ -33,7 +34,7 @@ async fn a_map_is_shared_with_rust() {
     assert_eq!(entry.value, Price { cents: 4, note: None });
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_conditional_write_needs_its_version() {
     let world = World::new(1).await;
     let http = &world.http;
@@ -71,7 +72,7 @@ async fn keys(http: &Http, query: &str) -> Vec<Value> {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn pages_have_each_key_of_their_range_once() {
     let world = World::new(1).await;
     let http = &world.http;
@@ -97,7 +98,7 @@ async fn pages_have_each_key_of_their_range_once() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_page_of_large_values_ends_early() {
     let world = World::new(1).await;
     for key in 0..4 {
@@ -107,7 +108,7 @@ async fn a_page_of_large_values_ends_early() {
     assert_eq!(keys(&world.http, "").await.len(), 4);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_time_to_live_is_set_read_and_ends() {
     let world = World::new(1).await;
     let http = &world.http;
@@ -129,7 +130,7 @@ async fn a_time_to_live_is_set_read_and_ends() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_write_keeps_the_time_to_live_only_on_request() {
     let world = World::new(1).await;
     let http = &world.http;
@@ -151,7 +152,7 @@ async fn a_write_keeps_the_time_to_live_only_on_request() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_number_adds_and_compares() {
     let world = World::new(1).await;
     let http = &world.http;
@@ -163,7 +164,7 @@ async fn a_number_adds_and_compares() {
     assert_eq!(world.atomix.long("/n").await.unwrap().get().await.unwrap(), i64::MAX);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_read_creates_nothing_and_a_deleted_resource_comes_anew() {
     let world = World::new(1).await;
     let http = &world.http;
@@ -181,7 +182,7 @@ async fn a_read_creates_nothing_and_a_deleted_resource_comes_anew() {
     assert_eq!(http.get("/v1/maps/entry/p?key=k").await.status, 404);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn json_comes_back_as_it_was_written() {
     let world = World::new(1).await;
     let text =
@@ -197,13 +198,12 @@ async fn json_comes_back_as_it_was_written() {
     assert_eq!(world.http.get("/v1/values/value/pairs").await.ok(), json!({"[1,2]": null}));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_wrong_request_is_refused_with_its_cause() {
     let world = World::new(1).await;
     let entry = "/v1/maps/entry/m?key=k";
     let deep = "[".repeat(100_000) + &"]".repeat(100_000);
     let large = json!("x".repeat(2 << 20)).to_string();
-    let too_large = " ".repeat(5 << 20);
     for (method, uri, body, status, words) in [
         ("PUT", entry, "tea", 400, "double quotes"),
         ("PUT", entry, "", 400, "send JSON"),
@@ -235,14 +235,21 @@ async fn a_wrong_request_is_refused_with_its_cause() {
         assert_eq!((reply.problem().0, &reply.json["effect"]), (status, &json!("not-done")), "{reply:?}");
         assert!(reply.json["detail"].as_str().unwrap().contains(words), "{uri}: {reply:?}");
     }
-    // The gateway refuses by the length, so it needs none of the body.
-    let announced = world.http.with("content-length", &too_large.len().to_string());
+    assert_eq!(world.http.get("/v1/maps/entries/m").await.ok()["entries"], json!([]));
+}
+
+/// This test uses a socket, because the HTTP server is what reads the length from the header.
+#[tokio::test]
+async fn a_body_that_is_announced_as_too_large_is_refused_before_it_arrives() {
+    let world = World::new(1).await;
+    let entry = "/v1/maps/entry/m?key=k";
+    let announced = world.http.with("content-length", &(5 << 20).to_string());
     let silent = Body::from_stream(futures_util::stream::pending::<std::io::Result<Vec<u8>>>());
     assert_eq!(announced.send("PUT", entry, silent).await.problem(), (413, "too-large"));
     assert_eq!(world.http.get("/v1/maps/entries/m").await.ok()["entries"], json!([]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_body_without_a_length_is_refused_once_it_is_too_large() {
     let mut limits = Limits::default();
     limits.body_bytes = 10;
@@ -254,7 +261,7 @@ async fn a_body_without_a_length_is_refused_once_it_is_too_large() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_program_nests_the_router_below_its_own_parameters() {
     let world = World::new(1).await;
     let http = serve(Router::new().nest("/tenants/{tenant}/atomix", world.gateway.router())).await;
@@ -262,7 +269,7 @@ async fn a_program_nests_the_router_below_its_own_parameters() {
     assert_eq!(world.atomix.value::<u8>("/a/b").await.unwrap().get().await.unwrap(), Some(1));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_route_refuses_a_condition_that_it_cannot_check() {
     let world = World::new(1).await;
     for (header, value, method, uri, body) in [
@@ -275,7 +282,7 @@ async fn a_route_refuses_a_condition_that_it_cannot_check() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn bodies_that_wait_for_the_cluster_have_a_common_limit() {
     let mut limits = Limits::default();
     limits.arriving_bytes = 100_000;
@@ -290,11 +297,10 @@ async fn bodies_that_wait_for_the_cluster_have_a_common_limit() {
     waiting.await.ok();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_caller_may_use_more_resources_than_its_session_may_have_open() {
-    let cluster = Cluster::dev(1).configure(|_, server| server.limit(Limit::Handles, 520)).await.unwrap();
-    let atomix = cluster.client().await.unwrap();
-    let http = serve(Gateway::builder(&atomix).build().router()).await;
+    let cluster = Cluster::dev(1).configure(|_, server| server.limit(Limit::Handles, 520));
+    let World { http, cluster: _cluster, .. } = World::of(cluster, |gateway| gateway).await;
     for number in 0..600 {
         http.put(&format!("/v1/values/value/{number}"), number).await.ok();
     }

@@ -5,11 +5,10 @@ use atomix_http::Limits;
 use atomix_http::server::{ConnectionLimits, Server};
 use futures_util::future::select_all;
 use serde_json::json;
-use tokio::net::TcpSocket;
 
-use crate::support::{Events, Http, World, serve_at};
+use crate::support::{Events, Http, World};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_changes_of_a_map_arrive_in_order_across_a_failover() {
     let mut world = World::new(3).await;
     let map: DistributedMap<String, u32> = world.atomix.map("/m").await.unwrap();
@@ -37,7 +36,7 @@ async fn the_changes_of_a_map_arrive_in_order_across_a_failover() {
     assert_eq!(some.expect("removed").await["old"], 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_reader_that_returns_goes_on_or_gets_a_gap() {
     let world = World::new(1).await;
     let mut first = world.http.events("/v1/topics/events/t").await;
@@ -61,41 +60,29 @@ async fn a_reader_that_returns_goes_on_or_gets_a_gap() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_reader_that_stands_still_gets_a_gap_and_holds_up_no_other() {
     let mut limits = Limits::default();
     limits.event_bytes = 1 << 20;
     let world = World::with(1, |gateway| gateway.limits(limits)).await;
     let topic = world.atomix.topic::<(u32, String)>("/t").await.unwrap();
-    let socket = TcpSocket::new_v4().unwrap();
-    if !test_sizes::is_full() {
-        socket.set_send_buffer_size(128 << 10).unwrap();
-    }
-    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let http = serve_at(socket.listen(1).unwrap(), world.gateway.router());
-    let mut slow = http.events("/v1/topics/events/t").await;
+    let mut slow = world.http.events("/v1/topics/events/t").await;
     let mut fast = world.http.events("/v1/topics/events/t").await;
     slow.expect("ready").await;
     fast.expect("ready").await;
-    // The buffers of the two sockets take several megabytes, or less than one with the small send buffer.
+    // The slow reader stops after ten messages, and the others don't fit into the buffer.
     let text = "x".repeat(7_000);
-    for number in 0..test_sizes::pick(600, 3_000) {
+    for number in 0..200 {
         topic.publish(&(number, text.clone())).await.unwrap();
         assert_eq!(fast.expect("message").await[0], number);
-    }
-    let mut next = 0;
-    loop {
-        let (name, message) = slow.try_next().await.unwrap();
-        match &*name {
-            "gap" => break,
-            "message" => assert_eq!(message[0], next),
-            _ => continue,
+        if number < 10 {
+            assert_eq!(slow.expect("message").await[0], number);
         }
-        next += 1;
     }
+    slow.expect("gap").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_reader_of_a_state_begins_with_the_present_one() {
     let world = World::new(1).await;
     let mut first = world.http.events("/v1/values/events/v").await;
@@ -113,7 +100,7 @@ async fn each_reader_of_a_state_begins_with_the_present_one() {
     assert_eq!(numbers.expect("value").await, 5);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stream_says_when_it_is_cut_off_and_why_it_ends() {
     let mut world = World::new(1).await;
     let mut events = world.http.events("/v1/maps/events/m").await;
@@ -134,7 +121,7 @@ async fn a_stream_says_when_it_is_cut_off_and_why_it_ends() {
     assert_eq!(world.http.get("/v1/numbers/value/n").await.problem(), (503, "unavailable"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_end_event_keeps_the_readers_last_id() {
     let mut limits = Limits::default();
     limits.streams = 2;
@@ -193,7 +180,7 @@ async fn streams_and_waiting_requests_leave_capacity_for_renewals() {
     tokio::time::timeout(std::time::Duration::from_secs(60), reopened).await.expect("a place is free again");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn streams_have_a_limit() {
     let mut limits = Limits::default();
     limits.streams = 1;
@@ -202,7 +189,7 @@ async fn streams_have_a_limit() {
     assert_eq!(world.http.get("/v1/topics/events/t").await.problem(), (429, "limit"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_server_that_is_cut_off_does_not_give_a_new_reader_its_old_state() {
     let mut limits = Limits::default();
     limits.operation_time = std::time::Duration::from_secs(2);
@@ -213,7 +200,7 @@ async fn a_server_that_is_cut_off_does_not_give_a_new_reader_its_old_state() {
     assert_eq!(world.http.get("/v1/values/events/v").await.problem(), (503, "unavailable"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_quiet_stream_resumes_with_all_its_events_beside_a_busy_one() {
     let mut limits = Limits::default();
     limits.event_bytes = 20_000;
@@ -237,7 +224,7 @@ async fn a_quiet_stream_resumes_with_all_its_events_beside_a_busy_one() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_stream_names_the_deletion_of_its_resource() {
     let world = World::new(1).await;
     for kind in ["maps", "values", "numbers", "topics", "elections", "groups"] {
@@ -252,6 +239,7 @@ async fn each_stream_names_the_deletion_of_its_resource() {
     }
 }
 
+/// This test runs in real time, so that the readers race with the thread that receives the events.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn settled_follows_whole_transactions_and_only_on_request() {
     let World { http, cluster: _cluster, .. } = World::new(1).await;
@@ -271,7 +259,7 @@ async fn settled_follows_whole_transactions_and_only_on_request() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn synced_follows_the_existing_entries_of_each_connection() {
     let mut limits = Limits::default();
     // The entries are many times larger than the buffer for events.

@@ -33,7 +33,7 @@ async fn twice(
     (first.status, first.json)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_repeat_at_another_gateway_gets_the_first_answer() {
     let world = World::new(1).await;
     let both = [world.http.clone(), world.other_gateway().await];
@@ -86,7 +86,7 @@ async fn a_repeat_at_another_gateway_gets_the_first_answer() {
     assert_eq!(world.http.get(late).await.ok(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_repeat_gets_the_same_item_or_task() {
     let world = World::new(1).await;
     let both = [world.http.clone(), world.other_gateway().await];
@@ -107,7 +107,7 @@ async fn a_repeat_gets_the_same_item_or_task() {
     assert_eq!(twice(&both, "revive", "POST", "/v1/tasks/revive/t?id=1", "").await.0, 404);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_fenced_write_is_replayed_after_its_lock_has_moved_on() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let lock = atomix.lock("/lock").await.unwrap();
@@ -126,7 +126,7 @@ async fn a_fenced_write_is_replayed_after_its_lock_has_moved_on() {
 }
 
 /// Otherwise a few large writes would use up the room for records.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_record_keeps_no_replaced_value() {
     let World { atomix, cluster: _cluster, .. } = World::new(1).await;
     let map: DistributedMap<u8, u8> = atomix.get("/m").await.unwrap();
@@ -143,7 +143,7 @@ async fn a_record_keeps_no_replaced_value() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_key_belongs_to_one_request() {
     let World { http, cluster: _cluster, .. } = World::new(1).await;
     let keyed = http.with(KEY, "k");
@@ -165,7 +165,7 @@ async fn a_key_belongs_to_one_request() {
     assert_eq!(keyed.get("/v1/numbers/value/n").await.ok(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_key_belongs_to_one_caller_and_a_replay_needs_its_rights() {
     let world = World::new(1).await;
     let rules = world.atomix.permissions().await.unwrap();
@@ -190,7 +190,7 @@ async fn a_key_belongs_to_one_caller_and_a_replay_needs_its_rights() {
     assert_eq!((refused.problem(), &refused.json["effect"]), ((403, "forbidden"), &json!("unknown")));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stopping_gateway_does_not_call_a_repeat_not_done() {
     let world = World::new(1).await;
     let keyed = world.http.with(KEY, "k");
@@ -201,7 +201,7 @@ async fn a_stopping_gateway_does_not_call_a_repeat_not_done() {
     assert_eq!(world.http.post(ADD, 1).await.json["effect"], "not-done");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_repeated_transaction_gets_the_first_reads_or_the_first_refusal() {
     let world = World::new(1).await;
     let both = [world.http.clone(), world.other_gateway().await];
@@ -234,7 +234,7 @@ async fn a_repeated_transaction_gets_the_first_reads_or_the_first_refusal() {
     assert_eq!((&repeat["read"], &repeat["version"]), (&Value::Null, &first["version"]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn concurrent_repeats_take_effect_once_while_the_leader_dies() {
     const KEYS: u32 = 24;
     let mut world = World::new(3).await;
@@ -273,7 +273,7 @@ async fn concurrent_repeats_take_effect_once_while_the_leader_dies() {
     assert_eq!(gateways[1].get("/v1/numbers/value/sold").await.ok(), 3 * KEYS);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_transaction_is_replayed_after_its_lock_is_gone() {
     let world = World::new(1).await;
     let holder = world.cluster.client().await.unwrap();
@@ -289,7 +289,7 @@ async fn a_transaction_is_replayed_after_its_lock_is_gone() {
     assert_eq!(world.other_gateway().await.with(KEY, "k").post(TRANSACTIONS, &body).await.ok(), first);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_transaction_is_replayed_although_its_reads_have_grown() {
     let world = World::new(1).await;
     let body = json!({

@@ -51,7 +51,7 @@ fn without_text(part: &Value) -> Vec<&str> {
     found
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_described_integer_is_bounded_or_also_text() {
     let world = World::new(1).await;
     let description = world.http.get("/v1/openapi.json").await.ok();
@@ -71,7 +71,7 @@ async fn each_described_integer_is_bounded_or_also_text() {
     assert!(unknown.is_empty(), "use `TaskNumber`, or list these here if they stay below 2^53: {unknown:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn endless_settings_are_exact_and_can_be_sent_back() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let settings = QueueSettings::default().patience(Duration::MAX).capacity(u64::MAX);

@@ -2,7 +2,6 @@
 
 use atomix::{AccessToken, Atomix, ClientState, Cluster, Loss, Right, new_token};
 use atomix_http::{Controls, Gateway};
-use atomix_transport::MemoryNetwork;
 use serde_json::{Value, json};
 
 use crate::support::{Http, World, serve};
@@ -59,7 +58,7 @@ fn change(server: impl std::fmt::Display, condition: &str) -> String {
     format!("/v1/dev/servers?server={server}&condition={condition}")
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_status_follows_each_fault_of_the_leader() {
     let (_atomix, controls, http) = controlled(3).await;
     for condition in ["killed", "frozen", "isolated"] {
@@ -82,12 +81,12 @@ async fn the_status_follows_each_fault_of_the_leader() {
     controls.shutdown().await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_server_that_has_stopped_by_itself_is_not_called_running() {
-    let mut cluster = Cluster::dev(3).transport(std::sync::Arc::new(MemoryNetwork::new())).await.unwrap();
+    let mut cluster = Cluster::dev(3).await.unwrap();
     let server = cluster.replica(2).unwrap().status().server.unwrap().0;
     cluster.stop(2).await.unwrap();
-    // With this transport, the server ends with the runtime on which it was started.
+    // On an in-memory network, the server ends with the runtime on which it was started.
     let restarting = tokio::task::spawn_blocking(move || {
         tokio::runtime::Runtime::new().unwrap().block_on(cluster.restart(2)).unwrap();
         cluster
@@ -100,7 +99,7 @@ async fn a_server_that_has_stopped_by_itself_is_not_called_running() {
     status_when(&http, is_whole).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_a_manager_controls_the_servers_also_without_a_majority() {
     let (atomix, controls, http) = controlled(3).await;
     let [manager, reader] = add_rules(&atomix).await.map(|token| http.with_token(&token));
@@ -127,7 +126,7 @@ async fn only_a_manager_controls_the_servers_also_without_a_majority() {
     controls.shutdown().await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_restarted_server_without_rules_neither_locks_the_manager_out_nor_lets_a_reader_in() {
     let (atomix, controls, http) = controlled(5).await;
     let [manager, reader] = add_rules(&atomix).await.map(|token| http.with_token(&token));
@@ -162,7 +161,7 @@ async fn a_restarted_server_without_rules_neither_locks_the_manager_out_nor_lets
     controls.shutdown().await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn polling_opens_no_connections_and_causes_no_denials() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     assert_eq!(http.get("/v1/dev/servers").await.problem(), (404, "no-route"));
@@ -188,7 +187,7 @@ async fn polling_opens_no_connections_and_causes_no_denials() {
     assert_eq!(reader.delete("/v1/cluster/resource/shop/a").await.problem(), (403, "forbidden"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_revocation_hits_only_the_named_grant() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let guard = atomix.lock("/jobs/nightly").await.unwrap().lock().await.unwrap();
@@ -214,7 +213,7 @@ async fn a_revocation_hits_only_the_named_grant() {
     assert_eq!(guard.loss(), Some(Loss::Revoked));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn sessions_are_listed_and_ended() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let guard = atomix.lock("/lock").await.unwrap().lock().await.unwrap();
@@ -234,7 +233,7 @@ async fn sessions_are_listed_and_ended() {
     assert_eq!(http.delete("/v1/cluster/session?id=999999").await.problem(), (404, "not-found"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn resources_are_paged_sampled_and_deleted() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     atomix.set::<u32>("/a").await.unwrap().add(&7).await.unwrap();

@@ -155,7 +155,7 @@ async fn has_lifetime(http: &Http, entry: &str) -> bool {
     !lifetime.ok()["ttl_ms"].is_null()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_write_refuses_the_fence_of_an_earlier_holder() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let lock = atomix.lock("/lock").await.unwrap();
@@ -181,7 +181,7 @@ async fn each_write_refuses_the_fence_of_an_earlier_holder() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_write_with_a_key_takes_effect_once() {
     let world = World::new(1).await;
     let (http, other) = (&world.http, &world.other_gateway().await);
@@ -223,7 +223,7 @@ async fn with_task(atomix: &Atomix, uri: &str) -> String {
     format!("{}&id={}", uri.replace("/tasks?", &format!("{path}?")), id.0)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_write_checks_its_condition() {
     let World { http, cluster: _cluster, .. } = World::new(1).await;
     for (option, header) in [("If-Match", ("if-match", "\"1\"")), ("If-None-Match", ("if-none-match", "*"))] {
@@ -239,7 +239,7 @@ async fn each_write_checks_its_condition() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_write_sets_its_time_to_live() {
     let World { http, cluster: _cluster, .. } = World::new(1).await;
     for request in routes_with(&http, "ttl_ms").await.into_iter().flatten() {
@@ -259,7 +259,7 @@ async fn each_write_sets_its_time_to_live() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_route_with_a_key_in_json_leaves_the_text_key_alone() {
     let World { http, cluster: _cluster, .. } = World::new(1).await;
     let requests = routes_with(&http, "json_key").await.into_iter().flatten();
@@ -272,7 +272,7 @@ async fn each_route_with_a_key_in_json_leaves_the_text_key_alone() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_stream_resumes_at_each_of_its_ids_without_a_loss() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let election = atomix.election("/elections").await.unwrap();

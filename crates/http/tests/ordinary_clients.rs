@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::operators::add_rules;
 use crate::support::World;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn python_may_write_flags_and_whole_numbers_its_own_way() {
     let World { http, cluster: _cluster, .. } = World::new(1).await;
     http.put("/v1/maps/entry/m?key=1.0&json_key=False&ttl_ms=6e4", "1500.0").await.ok();
@@ -38,7 +38,7 @@ async fn python_may_write_flags_and_whole_numbers_its_own_way() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_caller_does_not_break_a_rust_reader_by_accident() {
     let World { http, atomix, cluster: _cluster, .. } = World::new(1).await;
     let orders: DistributedMap<u64, u8> = atomix.map("/orders").await.unwrap();
@@ -80,7 +80,7 @@ async fn a_caller_does_not_break_a_rust_reader_by_accident() {
     assert_eq!(http.get(&format!("/v1/maps/entry/ids?json_key=true&key={}", u128::MAX)).await.ok(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_read_heeds_its_conditions() {
     let World { http, cluster: _cluster, .. } = World::new(1).await;
     for uri in ["/v1/maps/entry/m?key=k", "/v1/values/value/v"] {
@@ -101,7 +101,7 @@ async fn a_read_heeds_its_conditions() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_password_of_a_proxy_counts_as_no_token() {
     let World { http, atomix, cluster: _cluster, .. } = World::new(1).await;
     let proxied = http.with("authorization", "Basic b3BzOmV4YW1wbGU=");
@@ -115,6 +115,7 @@ async fn the_password_of_a_proxy_counts_as_no_token() {
     assert_ne!(proxied.get("/v1/values/value/v").await.status, 200);
 }
 
+/// This test runs in real time to cover a stream over a socket.
 #[tokio::test]
 async fn python_finds_each_event_in_one_line_of_utf_8() {
     let World { http, cluster: _cluster, .. } = World::new(1).await;
@@ -128,7 +129,7 @@ async fn python_finds_each_event_in_one_line_of_utf_8() {
     assert!(text.contains(r#"data: "Zoë\u2028\u0085\u000c""#), "{text}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_event_source_is_told_to_connect_again() {
     let mut limits = Limits::default();
     limits.operation_time = Duration::from_millis(300);

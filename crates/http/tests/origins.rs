@@ -5,7 +5,7 @@ use crate::support::World;
 const VALUE: &str = "/v1/values/value/v";
 
 // Threat: A web page uses the HTTP API through a browser.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_page_of_another_origin_can_do_nothing() {
     let world = World::new(1).await;
     let own = format!("http://{}", world.http.address);
@@ -34,7 +34,7 @@ async fn a_page_of_another_origin_can_do_nothing() {
 }
 
 // Threat: A web page uses the HTTP API through a browser.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_name_that_was_bound_to_the_address_is_refused() {
     let world = World::with(1, |gateway| gateway.host("https://Atomix.example:443/")).await;
     for (host, is_known) in [
@@ -54,7 +54,7 @@ async fn a_name_that_was_bound_to_the_address_is_refused() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_page_that_hides_its_origin_opens_no_stream() {
     let world = World::new(1).await;
     let browser = world.http.with("user-agent", "Mozilla/5.0");
@@ -63,7 +63,7 @@ async fn a_page_that_hides_its_origin_opens_no_stream() {
     own_page.events("/v1/maps/events/m").await.expect("ready").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_own_page_is_known_under_each_form_of_its_host() {
     let world = World::with(1, |gateway| gateway.host("atomix.example:8080").host("other.example")).await;
     for (origin, host, is_own) in [

@@ -22,7 +22,7 @@ fn labelled(label: &str) -> Introduction {
     introduction
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_holder_has_the_process_that_it_reports_or_none() {
     let world = World::new(1).await;
     assert_eq!(
@@ -42,7 +42,7 @@ async fn a_holder_has_the_process_that_it_reports_or_none() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_guest_of_another_gateway_reports_no_process() {
     let world = World::new(1).await;
     let reception = Reception::from(&world.atomix);

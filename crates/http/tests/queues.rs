@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::support::World;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_queue_is_shared_with_rust() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     assert_eq!(http.get("/v1/queues/first/q").await.problem(), (404, "not-found"));
@@ -28,7 +28,7 @@ async fn a_queue_is_shared_with_rust() {
     assert_eq!(http.post("/v1/queues/pop/q", "").await.status, 204);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn tasks_keep_their_options_and_their_queue_keeps_its_settings() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let settings = QueueSettings::default().attempts(4);
@@ -61,7 +61,7 @@ async fn tasks_keep_their_options_and_their_queue_keeps_its_settings() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_submitter_waits_for_a_kept_outcome() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let id = http.post("/v1/tasks/submit/t?key=k", 1).await.ok()["id"].clone();
@@ -77,7 +77,7 @@ async fn a_submitter_waits_for_a_kept_outcome() {
     assert_eq!(tokio::join!(http.get(&longest), work).0.ok()["outcome"], "done");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn dead_tasks_are_listed_in_pages_and_can_be_revived_or_discarded() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let tasks: DistributedTaskQueue<u32> = atomix.get("/t").await.unwrap();
@@ -111,7 +111,7 @@ async fn dead_tasks_are_listed_in_pages_and_can_be_revived_or_discarded() {
     assert_eq!((counts.due, counts.dead), (2, 0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_queue_can_be_configured_and_paused_and_its_tasks_have_groups_and_headers() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let rate = json!({"tasks": 10, "period_ms": 1_000});
@@ -133,7 +133,7 @@ async fn a_queue_can_be_configured_and_paused_and_its_tasks_have_groups_and_head
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_time_limit_or_visibility_timeout_of_zero_changes_nothing() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     for name in ["patience_ms", "time_limit_ms"] {
@@ -147,7 +147,7 @@ async fn a_time_limit_or_visibility_timeout_of_zero_changes_nothing() {
         .ok();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_delayed_task_can_run_now_and_a_pause_can_have_a_duration() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     for zero in [json!({"time_limit_ms": 0}), json!({"patience_ms": 0})] {
@@ -167,7 +167,7 @@ async fn a_delayed_task_can_run_now_and_a_pause_can_have_a_duration() {
     assert_eq!(http.post("/v1/tasks/abort/t?key=other", "").await.problem(), (404, "not-found"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn acting_on_the_tasks_of_a_missing_queue_does_not_open_it() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     for action in ["cancel", "abort", "run-now", "revive", "discard"] {

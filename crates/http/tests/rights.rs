@@ -1,12 +1,10 @@
 //! Tests that callers get the permissions that the ACL gives them, and never the gateway's own permissions.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use atomix::guests::Reception;
 use atomix::{AccessToken, Atomix, Cluster, MemberKind, Replica, Right, new_token};
 use atomix_http::Gateway;
-use atomix_transport::MemoryNetwork;
 use serde_json::json;
 
 use crate::operators::add_rules;
@@ -54,7 +52,7 @@ fn paths_of(router: &axum::Router) -> BTreeSet<String> {
 }
 
 // Threat: A caller of the HTTP API uses the rights of the server.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_caller_without_rights_is_refused_on_every_route() {
     let ruled = Ruled::new().await;
     let (api, files): (Vec<_>, Vec<_>) =
@@ -86,7 +84,7 @@ async fn a_caller_without_rights_is_refused_on_every_route() {
 }
 
 // Threat: A caller of the HTTP API uses the rights of the server.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rights_at_another_prefix_open_no_resource() {
     let ruled = Ruled::new().await;
     let (caller, _) = ruled.caller("neighbour", &[Right::Manage], "/elsewhere").await;
@@ -124,7 +122,7 @@ async fn rights_at_another_prefix_open_no_resource() {
     assert_eq!(ruled.manager.exists("/secret").await.unwrap(), None);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_reader_reads_and_learns_which_right_it_lacks() {
     let ruled = Ruled::new().await;
     let (writer, _) = ruled.caller("writer", &[Right::Write], "/shop").await;
@@ -138,7 +136,7 @@ async fn a_reader_reads_and_learns_which_right_it_lacks() {
     assert_eq!(reader.get(entry).await.ok(), 3);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_removed_token_ends_streams_and_opens_nothing() {
     let ruled = Ruled::new().await;
     let (caller, token) = ruled.caller("leaver", &[Right::Write], "/").await;
@@ -163,7 +161,7 @@ async fn a_token_inside_the_programs_transport_is_not_lent() {
     assert_eq!(http.put("/v1/values/value/v", 1).await.problem(), (401, "unauthenticated"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_caller_whose_rule_returns_streams_again_after_a_gap() {
     let ruled = Ruled::new().await;
     let (caller, _) = ruled.caller("returner", &[Right::Write], "/").await;
@@ -200,7 +198,7 @@ async fn check_unconfirmed(world: &World, caller: &Http) {
 }
 
 // Threat: A caller of the HTTP API uses the rights of the server.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_restarted_server_applies_the_rules_before_there_is_a_leader() {
     let mut world = World::new(3).await;
     let [manager, _] = add_rules(&world.atomix).await;
@@ -212,23 +210,27 @@ async fn a_restarted_server_applies_the_rules_before_there_is_a_leader() {
     assert!(atomix::cluster_status_over(world.cluster.transport(), address).await.is_err());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_restarted_cluster_without_rules_shows_its_status_before_there_is_a_leader() {
     let mut world = World::new(3).await;
     restart_without_a_leader(&mut world.cluster).await;
     assert!(world.http.get("/v1/cluster/status").await.ok()["leader"].is_null());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_reserve_member_lets_a_caller_in_only_if_the_voters_do() {
-    let network = Arc::new(MemoryNetwork::new());
-    let cluster = Cluster::dev(1).transport(network.clone()).await.unwrap();
+    let cluster = Cluster::dev(1).await.unwrap();
     let data = tempfile::tempdir().unwrap();
-    let reserve = Replica::builder("reserve:1").transport(network.clone()).data_dir(data.path());
-    let reserve = reserve.member_kind(MemberKind::Reserve).join(cluster.addresses()).await.unwrap();
+    let reserve = Replica::builder("reserve:1").transport(cluster.transport()).host(cluster.host());
+    let reserve = reserve
+        .data_dir(data.path())
+        .member_kind(MemberKind::Reserve)
+        .join(cluster.addresses())
+        .await
+        .unwrap();
     reserve.statuses().wait_for(|status| status.members.len() == 2).await.unwrap();
     let status = async || {
-        let reception = Reception::new(Atomix::builder().transport(network.clone()), ["reserve:1"]).unwrap();
+        let reception = Reception::new(cluster.client_builder(), ["reserve:1"]).unwrap();
         serve(Gateway::builder(reception).build().router()).await.get("/v1/cluster/status").await.status
     };
     assert_eq!(status().await, 200);

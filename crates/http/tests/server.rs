@@ -25,6 +25,8 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use crate::support::patient;
+
 /// A test that waits this long has hung.
 const PATIENCE: Duration = Duration::from_secs(60);
 const SHORT: Duration = Duration::from_millis(200);
@@ -351,7 +353,7 @@ async fn the_gateway_of_a_cluster_with_tls_is_never_served_in_the_clear() {
     let (ca, own) = authority();
     let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let data = tempfile::tempdir().unwrap();
-    let replica = Replica::builder(&*address).data_dir(data.path()).tls(own.files());
+    let replica = patient(Replica::builder(&*address)).data_dir(data.path()).tls(own.files());
     let replica = replica.bootstrap([&*address]).await.unwrap();
     let gateway = Gateway::builder(&replica.atomix()).build();
     let server = builder(|_| ()).gateway(&gateway).start(gateway.router()).unwrap();

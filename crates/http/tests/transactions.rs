@@ -22,7 +22,7 @@ pub(crate) fn order(id: u32) -> Value {
     })
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_transaction_is_done_as_a_whole_or_names_its_part() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let done = http.post(URI, order(7)).await.ok();
@@ -55,7 +55,7 @@ async fn a_transaction_is_done_as_a_whole_or_names_its_part() {
     assert_eq!(http.post(URI, order(7)).await.ok()["then"][1], json!({"value": 3}));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_read_reports_the_version_of_its_state() {
     let World { http, cluster: _cluster, .. } = World::new(1).await;
     let count = json!([{"op": "long get", "path": "/sold"}]);
@@ -72,7 +72,7 @@ async fn a_read_reports_the_version_of_its_state() {
     assert!(read_at < http.post(URI, order(3)).await.ok()["version"].as_u64().unwrap());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn transactions_that_conflict_are_retried() {
     let World { http, cluster: _cluster, .. } = World::new(1).await;
     let count = json!({
@@ -85,7 +85,7 @@ async fn transactions_that_conflict_are_retried() {
     assert_eq!(BTreeSet::from_iter(read), BTreeSet::from_iter(1..=8));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_fenced_transaction_needs_its_grant() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let lock = atomix.lock("/lock").await.unwrap();
@@ -98,7 +98,7 @@ async fn a_fenced_transaction_needs_its_grant() {
     assert_eq!(atomix.get::<DistributedLong>("/sold").await.unwrap().get().await, Ok(3));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_description_has_the_operations_and_the_key() {
     let World { http, cluster: _cluster, .. } = World::new(1).await;
     let description = http.get("/v1/openapi.json").await.ok();

@@ -15,7 +15,7 @@ use crate::support::{World, serve};
 
 pub(crate) async fn named(name: &'static str) -> World {
     let builder = Cluster::dev(1).configure(move |_, server| server.cluster_name(name));
-    World::of(builder.await.unwrap(), |gateway| gateway).await
+    World::of(builder, |gateway| gateway).await
 }
 
 /// Runs `reading`, and checks that it adds at most `allowed` entries to the log.
@@ -37,7 +37,7 @@ pub(crate) async fn check_log_growth(atomix: &Atomix, allowed: u64, reading: imp
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_status_tells_every_caller_the_name_of_the_cluster() {
     let World { atomix, http, cluster, .. } = named("shop-production").await;
     let expecting = cluster.client_builder().cluster_name("shop-production");
@@ -54,7 +54,7 @@ async fn the_status_tells_every_caller_the_name_of_the_cluster() {
     assert_eq!(unnamed.http.get("/v1/cluster/status").await.ok().get("name"), Some(&json!(null)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_doctor_and_the_list_of_dead_tasks_write_nothing() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let tasks: DistributedTaskQueue<u8> = atomix.get("/mail").await.unwrap();
@@ -72,7 +72,7 @@ async fn the_doctor_and_the_list_of_dead_tasks_write_nothing() {
     check_log_growth(&atomix, 0, reading).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_list_of_many_queues_counts_those_with_dead_tasks_and_opens_each_only_once() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let filled = async |number| {
@@ -88,7 +88,7 @@ async fn the_list_of_many_queues_counts_those_with_dead_tasks_and_opens_each_onl
     check_log_growth(&atomix, 0, async { drop(http.get("/v1/cluster/queues").await.ok()) }).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn keep_types_preserves_what_json_cannot_express() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let map = atomix.map::<String, Any>("/m").await.unwrap();
@@ -112,7 +112,7 @@ async fn keep_types_preserves_what_json_cannot_express() {
 }
 
 #[cfg(feature = "cron")]
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_schedule_has_its_next_run() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let tasks: DistributedTaskQueue<u8> = atomix.get("/jobs").await.unwrap();

@@ -21,7 +21,7 @@ async fn session(http: &Http) -> Http {
     http.with("atomix-session", opened["session"].as_str().unwrap())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_second_request_for_a_grant_with_other_parameters() {
     let world = World::new(1).await;
     let holder = session(&world.http).await.with("idempotency-key", "k");
@@ -31,7 +31,7 @@ async fn a_second_request_for_a_grant_with_other_parameters() {
     assert_eq!(reply.json["reason"], "other-parameters");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_take_whose_key_was_used() {
     let world = World::new(1).await;
     let worker = session(&world.http).await;
@@ -44,7 +44,7 @@ async fn a_take_whose_key_was_used() {
     assert_eq!(reply.json["reason"], "key-used");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_keyed_write_that_may_be_a_retry() {
     let world = World::new(1).await;
     world.gateway.stop();
@@ -60,7 +60,7 @@ async fn with_full_queue() -> World {
     world
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_submission_to_a_full_queue() {
     let world = with_full_queue().await;
     for http in [&world.http, &world.http.with("idempotency-key", "k")] {
@@ -70,7 +70,7 @@ async fn a_submission_to_a_full_queue() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_transaction_that_submits_to_a_full_queue() {
     let world = with_full_queue().await;
     let transaction = json!({"then": [{"op": "tasks submit", "path": "/q", "value": 2}]});
@@ -79,7 +79,7 @@ async fn a_transaction_that_submits_to_a_full_queue() {
     assert_eq!(reply.json["reason"], "queue-full");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_label_of_a_caller_whose_address_is_known() {
     let world = World::new(1).await;
     let caller = ConnectInfo(SocketAddr::from(([127, 0, 0, 1], 40_000)));

@@ -202,7 +202,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_full_server_is_ready_only_if_the_cluster_is_full_and_nothing_else_is_wrong() {
         let cluster = atomix::Cluster::dev(3).await.unwrap();
         let mut statuses = cluster.replica(0).unwrap().statuses();
@@ -223,7 +223,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_server_that_has_ended_is_not_ready_and_says_why() {
         let mut cluster = atomix::Cluster::dev(1).await.unwrap();
         let health = Health::new();

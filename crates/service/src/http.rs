@@ -195,7 +195,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn the_address_is_not_ready_before_its_api_is_open() {
         let cluster = Cluster::dev(1).await.unwrap();
         let replica = cluster.replica(0).unwrap();

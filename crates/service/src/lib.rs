@@ -67,6 +67,8 @@ mod error;
 mod full_disks;
 mod health;
 mod http;
+#[cfg(test)]
+mod metrics_versions;
 mod service;
 mod settings;
 

@@ -4,10 +4,11 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tonic::Code;
 
+use super::virtual_time::sleep_ms;
 use super::*;
 
 // Rule: K1
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_server_that_is_cut_off_answers_only_serializable_reads() {
     let (mut cluster, doors) = start::<3>().await;
     let leader = cluster.leader().await.unwrap();
@@ -31,9 +32,9 @@ async fn a_server_that_is_cut_off_answers_only_serializable_reads() {
 }
 
 // Rule: K5
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lock_passes_on_in_order_and_skips_a_caller_that_has_left() {
-    let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;
+    let (_cluster, [TestGateway { etcd, .. }]) = &start().await;
     let mut watching = etcd.watch(0).await.unwrap();
     watching.next().await;
     let mut calls = Vec::new();
@@ -58,7 +59,7 @@ async fn a_lock_passes_on_in_order_and_skips_a_caller_that_has_left() {
     assert_eq!(revision(held.header), revision(unlocked.header), "held before its turn");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_call_that_ends_late_does_not_release_the_lock_of_its_repetition() {
     let (mut cluster, doors) = start::<3>().await;
     let leader = cluster.leader().await.unwrap();
@@ -88,7 +89,7 @@ async fn a_call_that_ends_late_does_not_release_the_lock_of_its_repetition() {
     assert_eq!(etcd.all(false).await.unwrap().kvs[0].key, held);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_caller_that_gives_up_at_the_head_of_the_queue_does_not_hold() {
     let (mut cluster, doors) = start::<3>().await;
     let leader = cluster.leader().await.unwrap();
@@ -118,9 +119,9 @@ async fn a_caller_that_gives_up_at_the_head_of_the_queue_does_not_hold() {
     assert_eq!(next.unwrap().unwrap().key, "l/3");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_observer_gets_each_proclaimed_value() {
-    let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;
+    let (_cluster, [TestGateway { etcd, .. }]) = &start().await;
     etcd.grant(1).await;
     let request = CampaignRequest { name: "e".into(), lease: 1, value: "first".into() };
     let CampaignResponse { leader, .. } =
@@ -142,7 +143,7 @@ async fn an_observer_gets_each_proclaimed_value() {
 
 #[tokio::test]
 async fn json_is_read_as_people_write_it_and_errors_name_the_remedy() {
-    let (_cluster, [TestGateway { gateway, .. }]) = start().await;
+    let (_cluster, Listening { gateway, .. }) = Listening::start().await;
     let padded = |length: usize| format!("{{}}{}", " ".repeat(length - 2));
     for (path, header, body, status, words) in [
         (
@@ -187,11 +188,11 @@ async fn json_is_read_as_people_write_it_and_errors_name_the_remedy() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_request_may_be_as_large_as_in_etcd() {
     let cluster = Cluster::dev(1).registry(register).configure(|_, server| server.command_bytes(1_664 << 10));
     let cluster = cluster.await.unwrap();
-    let TestGateway { etcd, gateway: _gateway } = TestGateway::at(cluster.replica(0).unwrap());
+    let TestGateway { etcd, .. } = &TestGateway::at(cluster.replica(0).unwrap());
     // The key and the heads of both fields take 7 bytes.
     let largest = (1_536 << 10) - 7;
     etcd.put("a", vec![0; largest]).await;
@@ -201,9 +202,9 @@ async fn a_request_may_be_as_large_as_in_etcd() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_branch_may_have_all_steps_of_a_transaction() {
-    let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;
+    let (_cluster, [TestGateway { etcd, .. }]) = &start().await;
     let put = |number: usize| {
         let request = PutRequest { key: number.to_string().into(), ..Default::default() };
         RequestOp { request_put: Some(Box::new(request)), ..Default::default() }
@@ -216,16 +217,18 @@ async fn one_branch_may_have_all_steps_of_a_transaction() {
     assert_eq!((revision(done.header), done.responses.len()), (2, 8_192));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_retention_time_compacts_without_a_client() {
     let cluster = Cluster::dev(1).registry(register).await.unwrap();
     let builder = Gateway::builder(cluster.replica(0).unwrap()).retention(Duration::from_millis(100));
-    let gateway = builder.start(listener()).unwrap();
-    let etcd = Etcd(Client::new(Endpoint::from_shared(gateway.url()).unwrap().connect_lazy()));
+    let TestGateway { etcd, .. } = &TestGateway::of(builder);
     let old = RangeRequest { key: "a".into(), revision: etcd.put("a", "1").await, ..Default::default() };
     etcd.put("a", "2").await;
-    let compacted =
-        async { while etcd.0.call::<RangeResponse>("/etcdserverpb.KV/Range", old.clone()).await.is_ok() {} };
+    let compacted = async {
+        while etcd.0.call::<RangeResponse>("/etcdserverpb.KV/Range", old.clone()).await.is_ok() {
+            sleep_ms(10).await;
+        }
+    };
     timeout(PATIENCE, compacted).await.unwrap();
     assert_eq!(etcd.all(false).await.unwrap().kvs[0].value, "2");
 }

@@ -17,7 +17,7 @@ async fn wait_for(etcd: &Etcd, holds: fn(i64) -> bool) {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_leader_gives_a_lease_time_for_its_renewal() {
     let (mut cluster, doors) = start::<3>().await;
     let leader = cluster.leader().await.unwrap();
@@ -29,7 +29,7 @@ async fn a_new_leader_gives_a_lease_time_for_its_renewal() {
     wait_for(etcd, |left| left > 10).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_restart_of_the_whole_cluster_gives_a_lease_time_for_its_renewal() {
     let (mut cluster, [door]) = start().await;
     let grant = LeaseGrantRequest { id: 7, ttl: 15 };
@@ -41,9 +41,9 @@ async fn a_restart_of_the_whole_cluster_gives_a_lease_time_for_its_renewal() {
     wait_for(&TestGateway::at(cluster.replica(0).unwrap()).etcd, |left| left > 10).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lease_and_a_deletion_may_have_more_keys_than_earlier_servers_allow() {
-    let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;
+    let (_cluster, [TestGateway { etcd, .. }]) = &start().await;
     etcd.grant(7).await;
     // Each KiB of a key counts as another key.
     let key = |number: usize| format!("{number}{}", "k".repeat(1_000 << 10));

@@ -1,11 +1,14 @@
-//! End-to-end tests that connect over real sockets to the gateways of in-process clusters, and their shared
-//! helpers. The tables in `deadlines` and `second_occurrence` use `virtual_time` instead of sockets.
+//! End-to-end tests of the gateways of in-process clusters, and the gRPC client that they share.
+//!
+//! A test should run in virtual time, so that the machine's load can't affect it. `virtual_time` has gateways
+//! for that. If TLS, a listener or a disk is your test's subject, use the ones in `real_time`.
 
 mod calls;
 mod deadlines;
 mod leases;
 mod moving;
 mod quota;
+mod real_time;
 mod rights;
 mod second_occurrence;
 mod status;
@@ -13,7 +16,6 @@ mod virtual_time;
 mod watch_model;
 mod watches;
 
-use std::net::TcpListener;
 use std::time::Duration;
 
 use atomix::{Cluster, Replica};
@@ -24,43 +26,14 @@ use tokio::time::timeout;
 use tonic::transport::Endpoint;
 use tonic::{Status, Streaming};
 
+use self::real_time::{Listening, listener, patient};
+use self::virtual_time::{TestGateway, start};
 use crate::wire::client::Client;
 use crate::wire::messages::*;
 use crate::{Gateway, register};
 
 /// Time after which a test that waits fails instead of hanging.
 const PATIENCE: Duration = Duration::from_secs(60);
-
-/// A gateway, and a client of it.
-struct TestGateway {
-    gateway: Gateway,
-    etcd: Etcd,
-}
-
-impl TestGateway {
-    fn at(replica: &Replica) -> TestGateway {
-        TestGateway::of(Gateway::builder(replica))
-    }
-
-    fn of(builder: crate::GatewayBuilder) -> TestGateway {
-        let gateway = builder.start(listener()).unwrap();
-        TestGateway {
-            etcd: Etcd(Client::new(Endpoint::from_shared(gateway.url()).unwrap().connect_lazy())),
-            gateway,
-        }
-    }
-}
-
-fn listener() -> TcpListener {
-    TcpListener::bind("127.0.0.1:0").unwrap()
-}
-
-/// Starts a cluster with a gateway at each server.
-async fn start<const N: usize>() -> (Cluster, [TestGateway; N]) {
-    let cluster = Cluster::dev(N).registry(register).await.unwrap();
-    let doors = std::array::from_fn(|server| TestGateway::at(cluster.replica(server).unwrap()));
-    (cluster, doors)
-}
 
 #[derive(Clone)]
 struct Etcd(Client);

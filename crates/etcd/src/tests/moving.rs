@@ -7,11 +7,11 @@ use atomix::Atomix;
 use super::*;
 use crate::{COMMAND_BYTES, Import, ImportError};
 
-async fn server(directory: &Path) -> (Replica, TestGateway) {
-    let builder = Replica::builder("127.0.0.1:0").data_dir(directory).registry(register);
+async fn server(directory: &Path) -> (Replica, Listening) {
+    let builder = patient(Replica::builder("127.0.0.1:0")).data_dir(directory).registry(register);
     let replica = builder.command_bytes(COMMAND_BYTES).bootstrap(["127.0.0.1:0"]).await.unwrap();
     replica.ready().await.unwrap();
-    let door = TestGateway::at(&replica);
+    let door = Listening::of(Gateway::builder(&replica));
     (replica, door)
 }
 
@@ -57,10 +57,7 @@ async fn an_import_keeps_revisions_leases_and_large_values() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_tolerates_the_end_of_a_lease_but_no_write() {
     for writes in [true, false] {
-        let (clusters, [source, target]) = {
-            let ((from, [source]), (to, [target])) = (start().await, start().await);
-            ([from, to], [source, target])
-        };
+        let ((_from, source), (to, target)) = (Listening::start().await, Listening::start().await);
         source.etcd.grant(7).await;
         source.etcd.put_with("a", "old", 7).await.unwrap();
         let meanwhile = async || {
@@ -79,8 +76,7 @@ async fn an_import_tolerates_the_end_of_a_lease_but_no_write() {
                 tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(meanwhile()));
             }
         };
-        let imported =
-            Import::from_etcd(source.gateway.url()).run(&clusters[1].client().await.unwrap(), report).await;
+        let imported = Import::from_etcd(source.gateway.url()).run(&to.client().await.unwrap(), report).await;
         assert_eq!(matches!(imported, Err(ImportError::Changed { .. })), writes, "{imported:?}");
         assert_eq!(target.etcd.all(false).await.is_ok(), !writes);
     }
@@ -121,11 +117,10 @@ async fn an_import_does_not_open_protected_keys_unless_it_is_told_to() {
 }
 
 /// The setting that etcd's requests need also applies to other resources.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_watch_of_a_map_gets_the_old_and_the_new_value_of_the_longest_commands() {
-    let folder = tempfile::tempdir().unwrap();
-    let (replica, _door) = server(folder.path()).await;
-    let map = replica.atomix().map::<u8, String>("/large").await.unwrap();
+    let cluster = Cluster::dev(1).configure(|_, server| server.command_bytes(COMMAND_BYTES)).await.unwrap();
+    let map = cluster.replica(0).unwrap().atomix().map::<u8, String>("/large").await.unwrap();
     let mut changes = map.watch().await.unwrap();
     for letter in ["a", "b"] {
         map.put(&1, &letter.repeat(COMMAND_BYTES - 256)).await.unwrap();
@@ -137,7 +132,7 @@ async fn a_watch_of_a_map_gets_the_old_and_the_new_value_of_the_longest_commands
 
 #[tokio::test]
 async fn an_import_reads_a_page_in_parts_if_it_is_too_long() {
-    let ((_from, [source]), (to, [target])) = (start().await, start().await);
+    let ((_from, source), (to, target)) = (Listening::start().await, Listening::start().await);
     // After 16 small values, the import asks for 64 keys.
     for number in 0..52 {
         source.etcd.put(&format!("{number:02}"), vec![1; if number < 16 { 1 } else { 1_000_000 }]).await;

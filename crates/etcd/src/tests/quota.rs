@@ -28,13 +28,13 @@ impl Etcd {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_compaction_frees_what_its_own_revision_deleted_if_the_store_is_full() {
     // With empty values, the deletions alone take up the quota.
     for value in [0, 3_000] {
         let cluster = Cluster::dev(1).registry(register).await.unwrap();
-        let TestGateway { etcd, gateway: _gateway } =
-            TestGateway::of(Gateway::builder(cluster.replica(0).unwrap()).quota(10_000));
+        let TestGateway { etcd, .. } =
+            &TestGateway::of(Gateway::builder(cluster.replica(0).unwrap()).quota(10_000));
         let compacted = etcd.fill_delete_and_compact(value, 100).await;
         assert_eq!(etcd.put("next", "").await, compacted + 1);
 
@@ -51,7 +51,7 @@ async fn a_compaction_frees_what_its_own_revision_deleted_if_the_store_is_full()
 
 #[tokio::test]
 async fn the_compacted_revision_can_be_watched_until_the_store_becomes_full() {
-    let (_cluster, [TestGateway { etcd, gateway }]) = start().await;
+    let (_cluster, Listening { etcd, gateway }) = Listening::start().await;
     let compacted = etcd.fill_delete_and_compact(3_000, 5).await;
     let mut watch = etcd.watch(compacted).await.unwrap();
     assert!(watch.next().await.created);
@@ -60,7 +60,7 @@ async fn the_compacted_revision_can_be_watched_until_the_store_becomes_full() {
     etcd.put_eventually(0).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_quota_of_the_cluster_is_no_dead_end_either() {
     let cluster = Cluster::dev(1).registry(register);
     let cluster = cluster.configure(|_, server| server.limit(atomix::Limit::StateMemory, 1 << 20));
@@ -71,7 +71,7 @@ async fn the_quota_of_the_cluster_is_no_dead_end_either() {
     door.etcd.put_eventually(200_000).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_full_cluster_is_noticed_without_a_rejected_put() {
     let cluster = Cluster::dev(1).registry(register);
     let cluster = cluster.configure(|_, server| server.limit(atomix::Limit::StateMemory, 4 << 20));

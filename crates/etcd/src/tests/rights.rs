@@ -23,7 +23,8 @@ impl Guarded {
         let address = listener().local_addr().unwrap().to_string();
         let authority = Authority::new("test", Validity::days(1)).unwrap();
         let files = authority.server(&[&address], Validity::days(1)).unwrap().files();
-        let builder = Replica::builder(&*address).data_dir(folder.path()).registry(register).tls(files);
+        let builder =
+            patient(Replica::builder(&*address)).data_dir(folder.path()).registry(register).tls(files);
         let replica = builder.bootstrap([&*address]).await.unwrap();
         replica.ready().await.unwrap();
         let rules = [
@@ -170,7 +171,7 @@ async fn strangers_take_no_connection_from_a_client_with_a_login() {
     assert_eq!(watching.next().await.events.len(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn without_a_leader_neither_a_login_nor_wrong_tokens_keep_a_client_from_local_reads() {
     let (mut cluster, [door, ..]) = start::<3>().await;
     // This caller is new at its gateway, and has to pass the pool.

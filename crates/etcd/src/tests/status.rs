@@ -1,14 +1,26 @@
 //! Tests the gateway's health probes and status, and how its sessions appear to operators.
 
 use atomix::admin::{self, Change, ManageAction};
+use axum::body::{Body, to_bytes};
+use axum::http::Request;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use tower_service::Service as _;
 
+use super::real_time::single_server;
+use super::virtual_time::sleep_ms;
 use super::*;
 
 const PROBES: [&str; 3] = ["/health", "/health?serializable=true", "/readyz"];
 
 async fn assert_answers(door: &TestGateway, path: &str, status: u16, words: &str) {
+    let response = door.router.clone().call(Request::get(path).body(Body::empty()).unwrap()).await.unwrap();
+    let (head, body) = response.into_parts();
+    let text = String::from_utf8(to_bytes(body, usize::MAX).await.unwrap().into()).unwrap();
+    assert!(head.status == status && text.contains(words), "{path}: {} {text}", head.status);
+}
+
+async fn assert_socket_answers(door: &Listening, path: &str, status: u16, words: &str) {
     let mut socket = TcpStream::connect(door.gateway.address()).await.unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
     socket.write_all(request.as_bytes()).await.unwrap();
@@ -20,7 +32,7 @@ async fn assert_answers(door: &TestGateway, path: &str, status: u16, words: &str
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stopped_server_is_neither_healthy_nor_live() {
     let (mut cluster, [door]) = start().await;
     door.etcd.put("a", "1").await;
@@ -33,7 +45,7 @@ async fn a_stopped_server_is_neither_healthy_nor_live() {
     assert_answers(&door, "/livez", 503, "stopped").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_removed_server_is_not_healthy_although_it_has_a_copy() {
     let (cluster, doors) = start::<3>().await;
     let place = (cluster.leader().await.unwrap() + 1) % 3;
@@ -47,7 +59,9 @@ async fn a_removed_server_is_not_healthy_although_it_has_a_copy() {
         remove: Vec::from_iter(before.server),
         ..Change::default()
     };
-    admin::manage(cluster.addresses(), ManageAction::Change(removal), PATIENCE).await.unwrap();
+    admin::manage_over(cluster.transport(), cluster.addresses(), ManageAction::Change(removal), PATIENCE)
+        .await
+        .unwrap();
     timeout(PATIENCE, statuses.wait_for(|status| status.role == "removed")).await.unwrap().unwrap();
     for path in PROBES {
         assert_answers(door, path, 503, "MEMBER REMOVED").await;
@@ -58,7 +72,7 @@ async fn a_removed_server_is_not_healthy_although_it_has_a_copy() {
     assert!(status.errors.iter().any(|error| error.contains("removed")), "{:?}", status.errors);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn no_session_of_the_gateway_reports_the_process_of_the_server() {
     let (cluster, [door]) = start().await;
     door.etcd.put("a", "1").await;
@@ -69,7 +83,7 @@ async fn no_session_of_the_gateway_reports_the_process_of_the_server() {
     assert!(reports.len() >= 2 && reports.iter().all(|it| it == r#"label "etcd gateway""#), "{reports:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_full_store_is_ready_and_the_doctor_names_its_quota() {
     let cluster = Cluster::dev(1).registry(register).await.unwrap();
     let door = TestGateway::of(Gateway::builder(cluster.replica(0).unwrap()).quota(1_000));
@@ -82,16 +96,20 @@ async fn a_full_store_is_ready_and_the_doctor_names_its_quota() {
     }
     let doctor = atomix::doctor::Doctor::new(cluster.transport(), cluster.addresses());
     let is_named = |finding: &atomix::doctor::Finding| finding.remedy.contains("etcd-quota");
-    let found = async { while !doctor.examine().await.unwrap().findings.iter().any(is_named) {} };
+    let found = async {
+        while !doctor.examine().await.unwrap().findings.iter().any(is_named) {
+            sleep_ms(100).await;
+        }
+    };
     timeout(PATIENCE, found).await.expect("the doctor has no finding");
 }
 
 #[tokio::test]
 async fn probes_pass_while_calls_find_no_room() {
-    let cluster = Cluster::dev(1).registry(register).await.unwrap();
+    let cluster = single_server().await;
     let mut limits = atomix_http::server::ConnectionLimits::default();
     limits.connections = 2;
-    let door = TestGateway::of(Gateway::builder(cluster.replica(0).unwrap()).limits(limits));
+    let door = Listening::of(Gateway::builder(cluster.replica(0).unwrap()).limits(limits));
     door.etcd.put("a", "").await;
 
     let late = Etcd(Client::new(Endpoint::from_shared(door.gateway.url()).unwrap().connect_lazy()));
@@ -102,8 +120,8 @@ async fn probes_pass_while_calls_find_no_room() {
     assert_eq!(check("").await.unwrap().status, 1);
     assert_eq!(check("other").await.unwrap_err().code(), tonic::Code::NotFound);
     assert_eq!(late.all(true).await.unwrap_err().message(), "etcdserver: too many requests");
-    assert_answers(&door, "/livez", 200, "ok").await;
-    assert_answers(&door, "/v3/kv/range", 429, "etcdserver: too many requests").await;
+    assert_socket_answers(&door, "/livez", 200, "ok").await;
+    assert_socket_answers(&door, "/v3/kv/range", 429, "etcdserver: too many requests").await;
 
     let request = stream::iter([HealthRequest::default()]);
     let mut states =

@@ -1,22 +1,35 @@
-//! A gateway without a socket, for tables of tests that run in virtual time.
+//! Gateways without a socket, for tests that run in virtual time.
 
 use std::fmt::Debug;
+use std::future::{Ready, ready};
+use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use atomix::Cluster;
+use atomix::{Cluster, Replica};
 use axum::Router;
 use axum::body::{Body, BodyDataStream};
-use axum::http::Request;
+use axum::http::{Request, Uri};
 use futures_util::StreamExt as _;
+use hyper::body::Incoming;
+use hyper::server::conn::http2;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::Value;
+use tokio::io::{DuplexStream, duplex};
 use tokio::runtime::Builder;
 use tokio::time::{Instant, timeout};
-use tonic::client::GrpcService;
+use tonic::transport::Endpoint;
+use tower_service::Service;
 
-use super::PATIENCE;
+use super::{Etcd, PATIENCE};
 use crate::gateway::Backend;
+use crate::wire::client::Client;
 use crate::{Gateway, GatewayBuilder, register};
+
+/// The URL that the gateways advertise. Nothing connects to it.
+const URL: &str = "http://127.0.0.1:0";
 
 pub(super) const OK: &str = "ok";
 pub(super) const TIMED_OUT: &str = "14 etcdserver: request timed out";
@@ -53,6 +66,58 @@ pub(super) async fn sleep_ms(milliseconds: u64) {
     tokio::time::sleep(Duration::from_millis(milliseconds)).await;
 }
 
+/// A gateway, and a gRPC client that reaches it over an in-memory connection.
+pub(super) struct TestGateway {
+    pub(super) etcd: Etcd,
+    /// For requests that aren't gRPC.
+    pub(super) router: Router,
+    _backend: Backend,
+}
+
+impl TestGateway {
+    pub(super) fn at(replica: &Replica) -> TestGateway {
+        TestGateway::of(Gateway::builder(replica))
+    }
+
+    pub(super) fn of(builder: GatewayBuilder) -> TestGateway {
+        let (router, backend) = builder.start_backend(URL.into());
+        let channel = Endpoint::from_static(URL).connect_with_connector_lazy(Connector(router.clone()));
+        TestGateway { _backend: backend, etcd: Etcd(Client::new(channel)), router }
+    }
+}
+
+/// Starts a cluster with a gateway at each server.
+pub(super) async fn start<const N: usize>() -> (Cluster, [TestGateway; N]) {
+    let cluster = Cluster::dev(N).registry(register).await.unwrap();
+    let doors = std::array::from_fn(|server| TestGateway::at(cluster.replica(server).unwrap()));
+    (cluster, doors)
+}
+
+/// Opens in-memory HTTP/2 connections to a router. Unlike direct calls, they have the flow control and the
+/// cancellation that real clients get.
+struct Connector(Router);
+
+impl Service<Uri> for Connector {
+    type Response = TokioIo<DuplexStream>;
+    type Error = io::Error;
+    type Future = Ready<io::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: Uri) -> Self::Future {
+        let (client, server) = duplex(1 << 20);
+        let router = self.0.clone();
+        let service =
+            service_fn(move |request: Request<Incoming>| router.clone().call(request.map(Body::new)));
+        tokio::spawn(
+            http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(server), service),
+        );
+        ready(Ok(TokioIo::new(client)))
+    }
+}
+
 /// A cluster with a gateway at one of its servers.
 pub(super) struct World {
     pub(super) cluster: Cluster,
@@ -78,7 +143,7 @@ impl World {
         settings: fn(GatewayBuilder) -> GatewayBuilder,
     ) -> World {
         let builder = settings(Gateway::builder(cluster.replica(server).unwrap()));
-        let (router, backend) = builder.start_backend("http://127.0.0.1:0".into());
+        let (router, backend) = builder.start_backend(URL.into());
         World { cluster, server, client: JsonClient { router, header: None }, _backend: backend }
     }
 
@@ -120,7 +185,7 @@ impl JsonClient {
         let prefix = if path.starts_with('/') { "" } else { "/v3/" };
         let request = Request::post(format!("{prefix}{path}"));
         let request = self.header.iter().fold(request, |request, (name, value)| request.header(*name, value));
-        let response = GrpcService::call(&mut self.router.clone(), request.body(body).unwrap());
+        let response = self.router.clone().call(request.body(body).unwrap());
         Responses(timeout(PATIENCE, response).await.unwrap().unwrap().into_body().into_data_stream())
     }
 

@@ -124,20 +124,20 @@ impl Model {
 }
 
 // Rule: K3
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_response_completes_the_events_up_to_the_revision_that_it_names() {
     for seed in test_sizes::seeds(0..40) {
-        let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;
+        let (_cluster, [TestGateway { etcd, .. }]) = &start().await;
         let random = Step::new("Watches", seed);
         let mut model = Model::default();
         for _ in 0..5 {
             for _ in 0..3 {
-                model.write(&etcd, &random).await;
+                model.write(etcd, &random).await;
             }
             let watches = [(); 3].map(|()| model.random_watch(&random));
             let watching = etcd.watch_with(watches[0].clone()).await.unwrap();
             watches[1..].iter().for_each(|watch| watching.create(watch.clone()));
-            model.write(&etcd, &random).await;
+            model.write(etcd, &random).await;
             model.compare(watching, &watches, seed).await;
         }
     }

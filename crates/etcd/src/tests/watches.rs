@@ -9,9 +9,9 @@ fn revisions(response: &WatchResponse) -> Vec<i64> {
 }
 
 // Rule: K3
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn progress_follows_all_events_of_a_watch_that_catches_up() {
-    let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;
+    let (_cluster, [TestGateway { etcd, .. }]) = &start().await;
     for _ in 0..12 {
         etcd.put("a", vec![0; 100_000]).await;
     }
@@ -30,9 +30,9 @@ async fn progress_follows_all_events_of_a_watch_that_catches_up() {
     assert_eq!((progress.watch_id, revision(progress.header)), (-1, 13));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_watch_catches_up_across_many_changes_of_other_keys() {
-    let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;
+    let (_cluster, [TestGateway { etcd, .. }]) = &start().await;
     // One search looks at 4,096 changes.
     for _ in 0..42 {
         futures_util::future::join_all((0..100).map(|_| etcd.put("a", ""))).await;
@@ -50,9 +50,9 @@ async fn a_watch_catches_up_across_many_changes_of_other_keys() {
 }
 
 // Rule: K2
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_change_in_a_range_wakes_its_watch() {
-    let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;
+    let (_cluster, [TestGateway { etcd, .. }]) = &start().await;
     let request = WatchCreateRequest { key: "b".into(), range_end: "d".into(), ..Default::default() };
     let mut watching = etcd.watch_with(request).await.unwrap();
     assert!(watching.next().await.created);
@@ -72,9 +72,9 @@ async fn each_change_in_a_range_wakes_its_watch() {
 }
 
 // Rule: K3
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn progress_waits_for_the_start_of_a_watch() {
-    let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;
+    let (_cluster, [TestGateway { etcd, .. }]) = &start().await;
     let mut watching = etcd.watch(3).await.unwrap();
     watching.ask_for_progress();
     assert!(watching.next().await.created);
@@ -85,9 +85,9 @@ async fn progress_waits_for_the_start_of_a_watch() {
 }
 
 // Rule: K2
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_watch_may_begin_at_the_compacted_revision_but_not_before() {
-    let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;
+    let (_cluster, [TestGateway { etcd, .. }]) = &start().await;
     etcd.put("a", "").await;
     let delete = DeleteRangeRequest { key: "a".into(), ..Default::default() };
     etcd.0.call::<DeleteRangeResponse>("/etcdserverpb.KV/DeleteRange", delete).await.unwrap();
@@ -102,9 +102,9 @@ async fn a_watch_may_begin_at_the_compacted_revision_but_not_before() {
     assert_eq!(exact.next().await.events[0].kind, DELETE);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_revision_is_split_only_for_a_watch_that_allows_fragments() {
-    let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;
+    let (_cluster, [TestGateway { etcd, .. }]) = &start().await;
     for key in ["a", "b", "c"] {
         etcd.put(key, vec![0; 700_000]).await;
     }
@@ -132,16 +132,16 @@ async fn a_revision_is_split_only_for_a_watch_that_allows_fragments() {
 
 #[tokio::test]
 async fn a_stop_ends_streams_with_an_error_after_which_clients_move() {
-    let (_cluster, [TestGateway { etcd, gateway }]) = start().await;
+    let (_cluster, Listening { etcd, gateway }) = Listening::start().await;
     let mut watching = etcd.watch(0).await.unwrap();
     watching.next().await;
     let ((), ended) = tokio::join!(gateway.stop(), watching.try_next());
     assert_eq!(ended.unwrap_err().code(), Code::Unavailable);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_watch_that_resumes_after_any_revision_that_it_has_reported_loses_nothing() {
-    let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;
+    let (_cluster, [TestGateway { etcd, .. }]) = &start().await;
     // Each deletion has several events in one revision.
     let mut last = 0;
     for round in 0..3 {
@@ -175,7 +175,7 @@ async fn a_watch_that_resumes_after_any_revision_that_it_has_reported_loses_noth
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn progress_at_a_follower_is_not_below_the_callers_own_write() {
     let (cluster, doors) = start::<3>().await;
     let etcd = &doors[(cluster.leader().await.unwrap() + 1) % 3].etcd;

@@ -28,7 +28,7 @@ fn names_below(folder: &Path, prefix: &str) -> Vec<String> {
     names.collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_file_is_served_with_its_policy_and_revalidated() {
     let World { http, gateway, cluster: _cluster, .. } = World::new(1).await;
     let mut paths = names_below(&Path::new(env!("CARGO_MANIFEST_DIR")).join("dashboard/src"), "/dashboard");

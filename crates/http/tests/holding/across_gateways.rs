@@ -1,5 +1,7 @@
 //! Tests delegated sessions, which are stored in the cluster so that any gateway can serve them (L31).
 
+use std::time::Duration;
+
 use atomix::coordination::legacy::lock::LockState;
 use atomix::resource::{Feature, Handle};
 use atomix::{Cluster, Right, SessionId, Sharing, new_token};
@@ -18,7 +20,7 @@ async fn session_at<const N: usize>(gateways: [&Http; N], ttl_ms: u64) -> [Http;
     gateways.map(|http| http.with("atomix-session", opened["session"].as_str().unwrap()))
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn l31_grants_tasks_and_places_outlive_their_gateway() {
     let world = World::new(1).await;
     let [first, second] = session_at([&world.http, &world.other_gateway().await], LONG).await;
@@ -56,7 +58,7 @@ async fn l31_grants_tasks_and_places_outlive_their_gateway() {
     assert_eq!(second.get("/v1/elections/leader/e").await.status, 404);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn l31_a_poll_that_another_gateway_has_answered_asks_no_more() {
     let world = World::new(1).await;
     let [stale, live] = session_at([&world.http, &world.other_gateway().await], LONG).await;
@@ -70,7 +72,7 @@ async fn l31_a_poll_that_another_gateway_has_answered_asks_no_more() {
     assert_eq!(live.get(LOCK).await.ok()["waiters"], json!([]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn l31_only_the_own_caller_uses_a_session_at_any_gateway() {
     let world = World::new(1).await;
     let tokens = [(); 2].map(|()| new_token().unwrap());
@@ -92,7 +94,7 @@ async fn l31_only_the_own_caller_uses_a_session_at_any_gateway() {
     elsewhere.with_token(&tokens[0]).with("atomix-session", id).put(LOCK, "").await.ok();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_caller_that_loses_the_right_to_its_lock_can_release_it_but_not_renew_it() {
     let World { atomix, http, cluster, .. } = World::new(1).await;
     let [manager, job] = [(); 2].map(|()| new_token().unwrap());
@@ -115,7 +117,7 @@ async fn a_caller_that_loses_the_right_to_its_lock_can_release_it_but_not_renew_
     assert_eq!(holder.put(CURRENT, "").await.ok()["grants"], json!([]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn l31_a_session_outlives_its_timeout_in_the_table_and_a_restart_of_the_cluster() {
     let World { atomix, http, mut cluster, .. } = World::new(1).await;
     let (holder, number) = numbered_session(&http, SHORT).await;
@@ -135,7 +137,7 @@ async fn l31_a_session_outlives_its_timeout_in_the_table_and_a_restart_of_the_cl
     assert_eq!(renew().await["grants"][0]["token"], grant["token"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn many_sessions_that_expire_together_free_all_their_grants() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     // The clean-up of each takes several entries.
@@ -154,7 +156,7 @@ async fn many_sessions_that_expire_together_free_all_their_grants() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lock_of_the_first_release_can_be_held() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let client = atomix.session().await.unwrap();
@@ -180,7 +182,7 @@ async fn a_lock_of_the_first_release_can_be_held() {
     holder.put(LOCK, "").await.ok();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_waiter_learns_why_its_resource_has_ended_the_wait() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let waiter = session(&http, LONG).await;
@@ -203,30 +205,28 @@ async fn a_waiter_learns_why_its_resource_has_ended_the_wait() {
     assert!(refusal.json["detail"].as_str().unwrap().contains("deleted"), "{refusal:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_cluster_from_a_backup_serves_no_session_of_the_old_one() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let opened = http.post("/v1/sessions", json!({"ttl_ms": SHORT})).await.ok();
     let id = opened["session"].as_str().unwrap();
     http.with("atomix-session", id).put(LOCK, "").await.ok();
     let folder = tempfile::tempdir().unwrap();
-    let (file, data) = (folder.path().join("backup"), folder.path().join("data"));
+    let (file, data) = (folder.path().join("backup"), folder.path().join("server-0"));
     atomix.save_backup(&file).await.unwrap();
     atomix::restore(&file, &data, |registry| registry).unwrap();
-    let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     // This shortens the waiting period after the restore.
-    let builder =
-        atomix::Replica::builder(&*address).longest_session_timeout(std::time::Duration::from_secs(3));
-    let replica = builder.data_dir(&data).bootstrap([&*address]).await.unwrap();
-    let restored = replica.atomix();
-    let gateway = crate::support::serve(atomix_http::Gateway::builder(&restored).build().router()).await;
+    let cluster =
+        Cluster::dev(1).configure(|_, server| server.longest_session_timeout(Duration::from_secs(3)));
+    let World { atomix: restored, http: gateway, cluster: _restored, .. } =
+        World::of(cluster.data_dir(folder.path()), |gateway| gateway).await;
     let holder = gateway.with("atomix-session", id);
     let reply = until(async || Some(holder.put(CURRENT, "").await).filter(|it| it.status != 503)).await;
     assert_eq!(reply.problem(), (410, "session-ended"));
     drop(eventually(restored.lock("/l").await.unwrap().lock()).await.unwrap());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn no_session_opens_until_the_upgrade_is_final() {
     let is_upgraded = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
     let flag = is_upgraded.clone();
@@ -237,7 +237,7 @@ async fn no_session_opens_until_the_upgrade_is_final() {
             server.registry(|registry| registry.as_of(Feature::Delegation.name(), 0))
         }
     });
-    let mut world = World::of(cluster.await.unwrap(), |gateway| gateway).await;
+    let mut world = World::of(cluster, |gateway| gateway).await;
     let other = world.other_gateway().await;
     let reply = world.http.post("/v1/sessions", "").await;
     assert_eq!((reply.problem(), &reply.json["effect"]), ((501, "needs-upgrade"), &json!("not-done")));
@@ -254,11 +254,11 @@ async fn no_session_opens_until_the_upgrade_is_final() {
     .await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn l31_a_session_outlasts_its_token_once_the_upgrade_is_final() {
     for is_final in [false, true] {
         let cluster = if is_final { Cluster::dev(1) } else { Cluster::dev(1).registry(as_of_0_1_3) };
-        let world = World::of(cluster.await.unwrap(), |gateway| gateway).await;
+        let world = World::of(cluster, |gateway| gateway).await;
         let tokens = [(); 2].map(|()| new_token().unwrap());
         let rules = world.atomix.permissions().await.unwrap();
         let old_id = rules.add_token("job", &tokens[0]).await.unwrap();
@@ -277,7 +277,7 @@ async fn l31_a_session_outlasts_its_token_once_the_upgrade_is_final() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_fleet_opens_its_sessions_at_once() {
     let mut limits = Limits::default();
     limits.callers = 8;

@@ -26,7 +26,7 @@ fn add(value: i64) -> Value {
     json!({"op": "long add", "path": "/n", "value": value})
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn l31_a_transaction_completes_a_task_exactly_once() {
     let world = World::new(1).await;
     let (http, elsewhere) = (&world.http, &world.other_gateway().await);
@@ -62,7 +62,7 @@ async fn l31_a_transaction_completes_a_task_exactly_once() {
     assert_eq!(commit(http, "sum", &[add(0)]).await.ok()["then"][0]["value"], 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_reader_completes_no_task() {
     let World { atomix, http, cluster, .. } = World::new(1).await;
     let [manager, reader] = [(); 2].map(|()| new_token().unwrap());
@@ -82,9 +82,9 @@ async fn a_reader_completes_no_task() {
     commit(&worker, "a", &effects).await.ok();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_worker_keeps_its_task_until_the_upgrade_is_final() {
-    let world = World::of(Cluster::dev(1).registry(as_of_0_1_3).await.unwrap(), |gateway| gateway).await;
+    let world = World::of(Cluster::dev(1).registry(as_of_0_1_3), |gateway| gateway).await;
     world.http.post("/v1/tasks/submit/t", 1).await.ok();
     let worker = session(&world.http, LONG).await;
     let task = take(&worker, "a").await;

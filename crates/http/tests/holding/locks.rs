@@ -8,7 +8,7 @@ use crate::support::World;
 
 const LOCK: &str = "/v1/locks/holder/l";
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn repeated_and_late_requests_touch_only_their_own_grant() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let holder = session(&http, LONG).await.with("idempotency-key", "job");
@@ -37,7 +37,7 @@ async fn repeated_and_late_requests_touch_only_their_own_grant() {
     assert_eq!(write(&first).await.problem(), (409, "fenced"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn l25_a_late_release_does_not_end_a_grant_that_was_promised_again() {
     let World { http, cluster: _cluster, .. } = World::new(1).await;
     let (holder, rival) = (session(&http, LONG).await, session(&http, LONG).await);
@@ -62,7 +62,7 @@ async fn l25_a_late_release_does_not_end_a_grant_that_was_promised_again() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_waiter_keeps_its_place_between_polls() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let lock = atomix.lock("/l").await.unwrap();
@@ -82,6 +82,7 @@ async fn a_waiter_keeps_its_place_between_polls() {
     waiter.put(&format!("{LOCK}?wait_ms=30000"), "").await.ok();
 }
 
+/// This test runs in real time, because the caller closes a socket.
 #[tokio::test]
 async fn a_waiter_that_disconnects_does_not_keep_the_lock_although_its_session_lives() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
@@ -101,7 +102,7 @@ async fn a_waiter_that_disconnects_does_not_keep_the_lock_although_its_session_l
     drop(eventually(lock.lock()).await.unwrap());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_holder_hears_of_a_revocation_and_can_hand_over_at_once() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let holder = session(&http, LONG).await;
@@ -115,7 +116,7 @@ async fn a_holder_hears_of_a_revocation_and_can_hand_over_at_once() {
     assert!(holder.put(LOCK, "").await.ok()["token"].as_u64() > grant["token"].as_u64());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn shares_and_permits_count_together_with_those_of_rust() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let (one, two) = (session(&http, LONG).await, session(&http, LONG).await);

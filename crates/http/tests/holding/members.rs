@@ -6,7 +6,7 @@ use serde_json::json;
 use super::{CURRENT, LONG, eventually, numbered_session, session, until, until_waiters};
 use crate::support::World;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn candidates_of_rust_and_of_http_take_turns() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let leader = "/v1/elections/leader/e";
@@ -39,7 +39,7 @@ async fn candidates_of_rust_and_of_http_take_turns() {
     drop(eventually(candidacy.next()).await.unwrap());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_member_joins_changes_is_removed_and_joins_again() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let members = "/v1/groups/members/g";

@@ -9,11 +9,11 @@ mod sessions;
 mod shared_sessions;
 mod takes;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use atomix::resource::{Feature, Registry};
 use serde_json::{Value, json};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::support::Http;
 

@@ -1,7 +1,7 @@
 //! Tests that no other client can acquire what a caller holds during the validity period that the gateway
 //! promised to that caller (L25).
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use atomix::{Atomix, Deleted, Revocation, SessionId};
 use atomix_http::Gateway;
@@ -12,9 +12,11 @@ use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use serde_json::{Value, json};
 use tokio::runtime::Builder;
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
 
 use super::{CURRENT, SHORT, eventually, numbered_session, session, until, valid_until};
-use crate::support::{Http, World, serve};
+use crate::support::{Http, World};
 
 /// Takes a lock. Returns the grant, and the end of its validity.
 async fn hold(holder: &Http, path: &str) -> (Value, Instant) {
@@ -32,7 +34,7 @@ async fn succeed(atomix: &Atomix, path: &str, (grant, end): (Value, Instant)) {
     assert!(u64::from(guard.token()) > grant["token"].as_u64().unwrap());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn l25_a_grant_outlasts_all_that_the_caller_has_not_asked_for() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let patient = || Revocation::new().grace(Duration::from_secs(600));
@@ -57,25 +59,31 @@ async fn l25_a_grant_outlasts_all_that_the_caller_has_not_asked_for() {
     join_all(["/silent", "/revoked", "/expelled", "/ended", "/deleted", "/asked-again"].map(case)).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn l25_a_grant_outlasts_the_runtime_of_its_gateway() {
     let World { atomix, cluster: _cluster, .. } = World::new(1).await;
-    let case = async |path: &str| {
-        let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+    let case = async |path: &'static str| {
         let gateway = Gateway::builder(&atomix).build();
-        let http = runtime.spawn(serve(gateway.router())).await.unwrap();
-        let held = hold(&session(&http, SHORT).await, path).await;
-        if path == "/stopped" {
-            gateway.stop();
-        }
-        let _kept = (path != "/dropped").then_some(gateway);
-        runtime.shutdown_background();
-        succeed(&atomix, path, held).await;
+        let sent = Instant::now();
+        // The cluster's clock stands still while this blocking task runs.
+        let (grant, _kept) = spawn_blocking(move || {
+            let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+            let http = Http::in_memory(gateway.router());
+            let (grant, _) = runtime.block_on(async { hold(&session(&http, SHORT).await, path).await });
+            if path == "/stopped" {
+                gateway.stop();
+            }
+            (grant, (path != "/dropped").then_some(gateway))
+        })
+        .await
+        .unwrap();
+        let end = valid_until(sent, &grant);
+        succeed(&atomix, path, (grant, end)).await;
     };
     join_all(["/kept", "/stopped", "/dropped"].map(case)).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn l25_a_grant_outlasts_a_gateway_that_is_stopped_and_dropped() {
     let World { atomix, cluster: _cluster, .. } = World::new(1).await;
     let gateway = Gateway::builder(&atomix).build();
@@ -96,7 +104,7 @@ async fn l25_a_grant_outlasts_a_gateway_that_is_stopped_and_dropped() {
     succeed(&atomix, "/l", (grant, end)).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_evicted_leader_has_its_time_and_keeps_its_other_grants() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let holder = session(&http, SHORT).await;
@@ -123,7 +131,7 @@ async fn an_evicted_leader_has_its_time_and_keeps_its_other_grants() {
     assert!(valid_until(sent, &grant) <= Instant::now());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_validity_counts_from_the_request_also_after_a_long_wait() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let first = hold(&session(&http, SHORT).await, "/l").await;
@@ -141,7 +149,7 @@ async fn a_validity_counts_from_the_request_also_after_a_long_wait() {
     eventually(succeed(&atomix, "/l", (grant, end))).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_gateway_without_a_leader_renews_nothing_and_a_lapsed_grant_stays_lost() {
     let World { http, mut cluster, .. } = World::new(1).await;
     let holder = session(&http, SHORT / 2).await;

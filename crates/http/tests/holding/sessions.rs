@@ -7,7 +7,7 @@ use serde_json::json;
 use super::{CURRENT, LONG, eventually, numbered_session, session, until};
 use crate::support::World;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn closing_frees_all_at_once_and_another_server_does_not_take_a_session_for_ended() {
     let world = World::new(1).await;
     let opened = world.http.post("/v1/sessions", json!({"ttl_ms": LONG, "label": "nightly"})).await.ok();
@@ -34,7 +34,7 @@ async fn closing_frees_all_at_once_and_another_server_does_not_take_a_session_fo
     assert_eq!(world.http.put(CURRENT, "").await.problem(), (400, "malformed"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_waiter_whose_session_ends_gets_no_grant() {
     let World { atomix, http, gateway, cluster: _cluster } = World::new(1).await;
     let lock = atomix.lock("/l").await.unwrap();
@@ -62,7 +62,7 @@ async fn a_waiter_whose_session_ends_gets_no_grant() {
     drop(eventually(lock.lock()).await.unwrap());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_session_outlasts_a_change_of_the_leader() {
     let World { http, mut cluster, .. } = World::new(3).await;
     let holder = session(&http, LONG).await;
@@ -72,7 +72,7 @@ async fn a_session_outlasts_a_change_of_the_leader() {
     assert_eq!(holder.put(CURRENT, "").await.ok()["grants"][0]["token"], grant["token"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn limits_have_clear_refusals() {
     let mut limits = Limits::default();
     limits.sessions = 1;
@@ -98,7 +98,7 @@ async fn limits_have_clear_refusals() {
     until(async || (http.post("/v1/sessions", "").await.status == 201).then_some(())).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_session_has_the_rights_of_its_caller_and_ends_with_them() {
     let World { atomix, http, cluster, .. } = World::new(1).await;
     let tokens = [(); 4].map(|()| new_token().unwrap());
@@ -135,7 +135,7 @@ async fn a_session_has_the_rights_of_its_caller_and_ends_with_them() {
     assert!(lock.try_lock().await.unwrap().is_none(), "the validity has not passed");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_session_that_the_cluster_has_ended_frees_its_place_but_not_its_grants() {
     let mut limits = Limits::default();
     limits.sessions = 1;
@@ -149,7 +149,7 @@ async fn a_session_that_the_cluster_has_ended_frees_its_place_but_not_its_grants
     assert!(atomix.lock("/l").await.unwrap().try_lock().await.unwrap().is_none());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_token_gets_half_of_the_sessions() {
     let mut limits = Limits::default();
     limits.sessions = 4;
@@ -172,7 +172,7 @@ async fn one_token_gets_half_of_the_sessions() {
     until(async || (greedy.post("/v1/sessions", "").await.status == 201).then_some(())).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_program_in_a_crash_loop_leaves_sessions_for_others() {
     let mut limits = Limits::default();
     limits.sessions = 8;

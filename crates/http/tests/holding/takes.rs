@@ -1,6 +1,6 @@
 //! Tests taking queue items and tasks through an HTTP session.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use atomix::queue::Returned;
 use atomix::{DistributedQueue, DistributedTaskQueue, QueueSettings};
@@ -10,6 +10,7 @@ use axum::http::Request;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::{CURRENT, LONG, SHORT, eventually, session, until, until_waiters, valid_until};
 use crate::support::{Http, Reply, World};
@@ -24,7 +25,7 @@ async fn report(worker: &Http, verb: &str, grant: &Value, body: Value) -> Reply 
     worker.post(&format!("/v1/tasks/{verb}/t?grant={}", grant["grant"]), body).await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_take_and_its_result_can_be_repeated() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let tasks: Tasks = atomix.task_queue("/t", QueueSettings::default()).await.unwrap();
@@ -61,7 +62,7 @@ async fn a_take_and_its_result_can_be_repeated() {
     assert_eq!(take(&worker, "e").await.ok()["attempt"], 2);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_worker_can_ask_how_long_its_task_waited() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let tasks: Tasks = atomix.task_queue("/t", QueueSettings::default()).await.unwrap();
@@ -73,7 +74,7 @@ async fn a_worker_can_ask_how_long_its_task_waited() {
     until(async || take(&asking, "b").await.ok()["waited_ms"].as_u64()).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_aborted_task_is_lost_and_its_group_continues_after_a_report() {
     let World { http, cluster: _cluster, .. } = World::new(1).await;
     let worker = session(&http, LONG).await;
@@ -91,6 +92,7 @@ async fn an_aborted_task_is_lost_and_its_group_continues_after_a_report() {
     worker.post("/v1/tasks/stopping/t", "").await.ok();
 }
 
+/// This test runs in real time, because the caller closes a socket.
 #[tokio::test]
 async fn a_poll_that_has_ended_takes_nothing() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
@@ -107,7 +109,7 @@ async fn a_poll_that_has_ended_takes_nothing() {
     assert_eq!(eventually(tasks.take()).await.unwrap().attempt().number(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_poll_ends_with_its_queue_and_the_next_one_finds_the_new_queue() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let worker = session(&http, LONG).await;
@@ -120,7 +122,7 @@ async fn a_poll_ends_with_its_queue_and_the_next_one_finds_the_new_queue() {
     assert_eq!(take(&worker, "a").await.ok()["data"], 7);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn l25_a_validity_ends_before_the_patience_and_a_late_result_does_not_count() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let settings = QueueSettings::default().patience(Duration::from_millis(400));
@@ -144,7 +146,7 @@ async fn l25_a_validity_ends_before_the_patience_and_a_late_result_does_not_coun
     report(&worker, "done", &grant, json!({})).await.ok();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_task_of_a_silent_worker_returns_after_its_validity_as_a_failed_attempt() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let settings = QueueSettings::default().backoff(Duration::ZERO, Duration::ZERO);
@@ -158,7 +160,7 @@ async fn the_task_of_a_silent_worker_returns_after_its_validity_as_a_failed_atte
     until(async || (worker.put(CURRENT, "").await.status == 410).then_some(())).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_item_stays_in_its_queue_until_it_is_done() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let queue: DistributedQueue<u32> = atomix.queue("/q").await.unwrap();
@@ -180,7 +182,7 @@ async fn an_item_stays_in_its_queue_until_it_is_done() {
     assert_eq!(http.get("/v1/queues/counts/q").await.ok(), json!({"ready": 0, "in_hand": 0, "dead": 0}));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_late_copy_of_an_empty_take_takes_nothing() {
     let World { http, cluster: _cluster, .. } = World::new(1).await;
     let worker = session(&http, LONG).await;
@@ -195,7 +197,7 @@ async fn a_late_copy_of_an_empty_take_takes_nothing() {
     assert_eq!(take(&worker, "c").await.ok()["attempt"], 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_item_that_the_caller_has_not_seen_uses_up_no_attempt() {
     let World { atomix, http, gateway, cluster: _cluster } = World::new(1).await;
     let _settings: Tasks = atomix.task_queue("/q", QueueSettings::default().attempts(1)).await.unwrap();
@@ -224,7 +226,7 @@ async fn an_item_that_the_caller_has_not_seen_uses_up_no_attempt() {
     assert_eq!(queue.inspect().await.unwrap().dead, 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_item_is_lost_after_the_patience_of_its_queue() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let settings = QueueSettings::default().patience(Duration::from_millis(400));
@@ -239,7 +241,7 @@ async fn an_item_is_lost_after_the_patience_of_its_queue() {
     assert_eq!(lost, json!({"grant": grant["grant"], "kind": "item", "path": "/q", "cause": "withdrawn"}));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_repeated_result_gets_a_late_answer_and_is_unknown_without_its_session() {
     let mut limits = Limits::default();
     limits.operation_time = Duration::from_secs(2);

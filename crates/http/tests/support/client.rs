@@ -6,7 +6,8 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::{Body, BodyDataStream, to_bytes};
 use axum::http::{HeaderMap, Request, Response};
-use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, StreamExt};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::net::TcpStream;
@@ -61,7 +62,7 @@ impl Http {
 
     /// Returns a client that calls the router without a socket, and therefore works in virtual time.
     pub(crate) fn in_memory(router: Router) -> Self {
-        Http { router: Some(router), ..Http::new(([127, 0, 0, 1], 0).into()) }
+        Http { router: Some(router), ..Http::new(([127, 0, 0, 1], 8700).into()) }
     }
 
     /// Returns a client that also sends this header.
@@ -113,13 +114,20 @@ impl Http {
         }
         let request = self.headers.iter().fold(request, |request, (name, value)| request.header(name, value));
         let request = request.body(body).unwrap();
+        timeout(PATIENCE, self.exchange(request)).await.unwrap()
+    }
+
+    fn exchange(&self, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
         if let Some(mut router) = self.router.clone() {
-            return timeout(PATIENCE, router.call(request)).await.unwrap().unwrap();
+            return router.call(request).map(Result::unwrap).boxed();
         }
-        let stream = TokioIo::new(TcpStream::connect(self.address).await.unwrap());
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.unwrap();
-        tokio::spawn(connection);
-        timeout(PATIENCE, sender.send_request(request)).await.unwrap().unwrap().map(Body::new)
+        let address = self.address;
+        Box::pin(async move {
+            let stream = TokioIo::new(TcpStream::connect(address).await.unwrap());
+            let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.unwrap();
+            tokio::spawn(connection);
+            sender.send_request(request).await.unwrap().map(Body::new)
+        })
     }
 }
 

@@ -1,14 +1,18 @@
 //! A cluster with a gateway, and a small HTTP client.
+//!
+//! A test should run in virtual time, with `#[tokio::test(start_paused = true)]`, so that the machine's load
+//! can't affect it. The cluster then uses an in-memory network, and the client calls the gateway's router
+//! directly. If a socket or a browser is your test's subject, leave the clock running, and both use TCP.
 
 mod client;
 mod samples;
 mod virtual_time;
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
-use atomix::{Atomix, Cluster, ClusterBuilder};
+use atomix::{Atomix, Cluster, ClusterBuilder, ReplicaBuilder};
 use atomix_http::{Gateway, GatewayBuilder, Limits};
+use atomix_server::is_clock_paused;
 use axum::Router;
 use tokio::net::TcpListener;
 
@@ -33,30 +37,29 @@ impl World {
         servers: usize,
         settings: impl FnOnce(GatewayBuilder) -> GatewayBuilder,
     ) -> Self {
-        Self::of(Cluster::dev(servers).await.unwrap(), settings).await
+        // With several servers, the tests wait for elections.
+        let is_patient = servers == 1 && !is_clock_paused();
+        let cluster = Cluster::dev(servers);
+        let cluster = if is_patient { cluster.configure(|_, server| patient(server)) } else { cluster };
+        Self::of(cluster, settings).await
     }
 
     pub(crate) async fn of(
-        cluster: Cluster,
+        cluster: ClusterBuilder,
         settings: impl FnOnce(GatewayBuilder) -> GatewayBuilder,
     ) -> Self {
-        let atomix = cluster.client().await.unwrap();
+        let (cluster, atomix) = start(cluster).await;
         let gateway = settings(Gateway::builder(&atomix)).build();
         let http = serve(gateway.router()).await;
         World { cluster, atomix, gateway, http }
     }
 
-    /// Starts a cluster and a gateway without any sockets, for a test that runs in virtual time.
+    /// Starts a gateway with other limits, for a test that depends on virtual time.
     pub(crate) async fn in_memory(cluster: ClusterBuilder, change: impl FnOnce(&mut Limits)) -> Self {
-        // A single server in virtual time defaults to a heartbeat that is so slow that healthy clients
-        // sometimes reconnect, which would disturb the tests of outages.
-        let cluster = cluster.configure(|_, server| server.heartbeat(Duration::from_millis(100)));
-        let cluster = cluster.await.unwrap();
-        let atomix = cluster.client().await.unwrap();
+        assert!(is_clock_paused());
         let mut limits = Limits::default();
         change(&mut limits);
-        let gateway = Gateway::builder(&atomix).limits(limits).build();
-        World { http: Http::in_memory(gateway.router()), cluster, atomix, gateway }
+        Self::of(cluster, |gateway| gateway.limits(limits)).await
     }
 
     /// Starts another gateway, as another server would have it.
@@ -65,14 +68,30 @@ impl World {
     }
 }
 
-/// Serves a router until the test ends.
-pub(crate) async fn serve(router: Router) -> Http {
-    serve_at(TcpListener::bind("127.0.0.1:0").await.unwrap(), router)
+async fn start(cluster: ClusterBuilder) -> (Cluster, Atomix) {
+    // A single server in virtual time defaults to a heartbeat that is so slow that healthy clients
+    // sometimes reconnect, which would disturb the tests of outages.
+    let cluster = cluster.configure(|_, server| server.heartbeat(Duration::from_millis(100)));
+    let cluster = cluster.await.unwrap();
+    let atomix = cluster.client().await.unwrap();
+    (cluster, atomix)
 }
 
-/// Does the same with a given listener.
-pub(crate) fn serve_at(listener: TcpListener, router: Router) -> Http {
-    let address: SocketAddr = listener.local_addr().unwrap();
+/// Gives a single server in real time timeouts that a busy machine doesn't reach. It still elects itself
+/// immediately.
+pub(crate) fn patient(server: ReplicaBuilder) -> ReplicaBuilder {
+    server
+        .election_timeout(Duration::from_secs(10), Duration::from_secs(20))
+        .session_timeouts(Duration::from_secs(30), Duration::from_hours(24))
+}
+
+/// Serves a router until the test ends. In virtual time, this needs no socket.
+pub(crate) async fn serve(router: Router) -> Http {
+    if is_clock_paused() {
+        return Http::in_memory(router);
+    }
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let http = Http::new(listener.local_addr().unwrap());
     tokio::spawn(axum::serve(listener, router).into_future());
-    Http::new(address)
+    http
 }
