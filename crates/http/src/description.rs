@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use axum::extract::{MatchedPath, Request, State};
+use axum::http::Method;
 use axum::http::header::CONTENT_TYPE;
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
@@ -10,6 +11,8 @@ use axum::{Extension, Router};
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 use utoipa::OpenApi;
+use utoipa::openapi::path::{Operation, Parameter};
+use utoipa::openapi::{self, RefOr};
 use utoipa_axum::routes;
 
 use crate::gateway::{Routes, Shared};
@@ -28,36 +31,44 @@ const CONDITIONS: [&str; 3] = ["If-Match", "If-None-Match", "Atomix-Fence"];
 #[openapi(components(schemas(ProblemBody)))]
 struct Common;
 
-/// The OpenAPI document as JSON. It is filled in last, because it also describes the route that serves it.
-#[derive(Clone, Default)]
-struct Description(Arc<OnceLock<Bytes>>);
+/// The OpenAPI document.
+#[derive(Default)]
+struct Description {
+    /// What the routes declare. It is filled in last, because it includes the route that serves the document.
+    generated: OnceLock<openapi::OpenApi>,
+    /// The completed document as JSON. It is built on demand, because that takes longer than building the
+    /// router, and most gateways are never asked for it.
+    json: OnceLock<Bytes>,
+}
 
 /// Returns this OpenAPI document.
 #[utoipa::path(get, path = "/v1/openapi.json", tag = "cluster", responses(
     (status = 200, description = "OpenAPI 3.1", body = Object),
 ))]
-async fn get_description(Extension(description): Extension<Description>) -> impl IntoResponse {
-    ([(CONTENT_TYPE, "application/json")], description.0.get().cloned().unwrap_or_default())
+async fn get_description(Extension(description): Extension<Arc<Description>>) -> impl IntoResponse {
+    let json =
+        description.json.get_or_init(|| completed(json!(description.generated.get())).to_string().into());
+    ([(CONTENT_TYPE, "application/json")], json.clone())
 }
 
 /// Converts `routes` to a router, and adds the route that serves their OpenAPI document.
 pub(crate) fn serve(routes: Routes) -> Router<Arc<Shared>> {
-    let description = Description::default();
+    let description = Arc::new(Description::default());
     let own = Routes::with_openapi(Common::openapi()).routes(routes!(get_description));
     let (router, generated) = own.layer(Extension(description.clone())).merge(routes).split_for_parts();
-    let document = completed(json!(generated));
-    description.0.get_or_init(|| document.to_string().into());
-    router.route_layer(from_fn_with_state(Arc::new(document), refuse_other_conditions))
+    description.generated.get_or_init(|| generated);
+    router.route_layer(from_fn_with_state(description, refuse_other_conditions))
 }
 
 /// Rejects a write that has a condition header that its route doesn't declare. The route would otherwise
 /// ignore the condition and write anyway.
 async fn refuse_other_conditions(
-    State(document): State<Arc<Value>>,
+    State(description): State<Arc<Description>>,
     request: Request,
     next: Next,
 ) -> Response {
-    let is_ignored = |name: &&str| request.headers().contains_key(*name) && !takes(&document, &request, name);
+    let is_ignored =
+        |name: &&str| request.headers().contains_key(*name) && !description.takes(&request, name);
     let conditions = if request.method().is_safe() { &[][..] } else { &CONDITIONS };
     match conditions.iter().copied().find(is_ignored) {
         Some(name) => Problem::malformed(format!(
@@ -69,14 +80,28 @@ async fn refuse_other_conditions(
     }
 }
 
-fn takes(document: &Value, request: &Request, header: &str) -> bool {
-    let matched =
-        request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str).replace("{*", "{");
-    // Strip any prefix under which the application nested the router.
-    let route = matched.rfind("/v1/").map_or("", |place| &matched[place..]);
-    let parameters =
-        document["paths"][route][request.method().as_str().to_lowercase()]["parameters"].as_array();
-    parameters.is_some_and(|parameters| parameters.iter().any(|parameter| parameter["name"] == header))
+impl Description {
+    /// Returns whether the route of a write declares a header.
+    fn takes(&self, request: &Request, header: &str) -> bool {
+        let is_header =
+            |parameter: &_| matches!(parameter, RefOr::T(Parameter { name, .. }) if name == header);
+        self.write_operation(request)
+            .and_then(|it| it.parameters.as_ref())
+            .is_some_and(|all| all.iter().any(is_header))
+    }
+
+    fn write_operation(&self, request: &Request) -> Option<&Operation> {
+        let matched = request.extensions().get::<MatchedPath>()?.as_str();
+        // Strip any prefix under which the application nested the router.
+        let item = self.generated.get()?.paths.get_path_item(&matched[matched.rfind("/v1/")?..])?;
+        match *request.method() {
+            Method::PUT => item.put.as_ref(),
+            Method::POST => item.post.as_ref(),
+            Method::DELETE => item.delete.as_ref(),
+            Method::PATCH => item.patch.as_ref(),
+            _ => None,
+        }
+    }
 }
 
 /// Completes the generated document with the parts that all routes share, and fixes up some of its schemas.
