@@ -111,8 +111,8 @@ fn bodies(description: &Value, operation: &Value) -> impl Iterator<Item = String
 const TEXT_KEY: &str = "maps?key=1&json_key=false";
 const JSON_KEY: &str = "maps?key=1&json_key=true";
 
-/// Gives each kind of data a value, or removes the values. Returns the state.
-async fn prepare(http: &Http, has_values: bool) -> Value {
+/// Gives each kind of data a value, or removes the values.
+async fn prepare(http: &Http, has_values: bool) {
     for uri in [
         format!("/v1/maps/entry/{TEXT_KEY}"),
         format!("/v1/maps/entry/{JSON_KEY}"),
@@ -126,7 +126,6 @@ async fn prepare(http: &Http, has_values: bool) -> Value {
     http.put("/v1/numbers/value/numbers", 1).await.ok();
     http.post("/v1/queues/push/queues", 1).await.ok();
     http.put("/v1/tasks/settings/tasks", json!({})).await.ok();
-    state(http).await
 }
 
 /// Returns all that the routes can change, with versions.
@@ -168,7 +167,8 @@ async fn each_write_refuses_the_fence_of_an_earlier_holder() {
     for route in routes_with(&http, "Atomix-Fence").await {
         let mut successes = 0;
         for request in &route {
-            let before = prepare(&http, request.header.is_none_or(|(name, _)| name == "if-match")).await;
+            prepare(&http, request.header.is_none_or(|(name, _)| name == "if-match")).await;
+            let before = state(&http).await;
             let refused = request.send(&earlier).await;
             assert_eq!(state(&http).await, before, "{request:?}");
             assert!(refused.status >= 400, "{request:?}: {refused:?}");
@@ -229,7 +229,8 @@ async fn each_write_checks_its_condition() {
     for (option, header) in [("If-Match", ("if-match", "\"1\"")), ("If-None-Match", ("if-none-match", "*"))] {
         let requests = routes_with(&http, option).await.into_iter().flatten();
         for request in requests.filter(|request| request.method != "GET") {
-            let before = prepare(&http, true).await;
+            prepare(&http, true).await;
+            let before = state(&http).await;
             let refused = Request { header: Some(header), ..request.clone() }.send(&http).await;
             assert_eq!(refused.status, 412, "{request:?} with {header:?}");
             assert_eq!(state(&http).await, before, "{request:?} with {header:?}");

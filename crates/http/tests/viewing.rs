@@ -5,16 +5,16 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use atomix::queue::{Failure, Schedule};
 use atomix::resource::encoding::Any;
-use atomix::{Atomix, Cluster, DistributedTaskQueue};
+use atomix::{Atomix, DistributedTaskQueue};
 use atomix_http::Gateway;
 use serde_json::json;
 use tokio::time::Instant;
 
 use crate::operators::add_rules;
-use crate::support::{World, serve};
+use crate::support::{World, cluster, serve};
 
 pub(crate) async fn named(name: &'static str) -> World {
-    let builder = Cluster::dev(1).configure(move |_, server| server.cluster_name(name));
+    let builder = cluster(1).configure(move |_, server| server.cluster_name(name));
     World::of(builder, |gateway| gateway).await
 }
 

@@ -205,15 +205,9 @@ async fn a_request_may_be_as_large_as_in_etcd() {
 #[tokio::test(start_paused = true)]
 async fn one_branch_may_have_all_steps_of_a_transaction() {
     let (_cluster, [TestGateway { etcd, .. }]) = &start().await;
-    let put = |number: usize| {
-        let request = PutRequest { key: number.to_string().into(), ..Default::default() };
-        RequestOp { request_put: Some(Box::new(request)), ..Default::default() }
-    };
-    let puts = |count: usize| TxnRequest { success: (0..count).map(put).collect(), ..Default::default() };
-    let path = "/etcdserverpb.KV/Txn";
-    let refusal = etcd.0.call::<TxnResponse>(path, puts(8_193)).await.unwrap_err();
+    let refusal = etcd.put_many(8_193).await.unwrap_err();
     assert_eq!(refusal.message(), "etcdserver: too many operations in txn request");
-    let done = etcd.0.call::<TxnResponse>(path, puts(8_192)).await.unwrap();
+    let done = etcd.put_many(8_192).await.unwrap();
     assert_eq!((revision(done.header), done.responses.len()), (2, 8_192));
 }
 

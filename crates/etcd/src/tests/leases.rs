@@ -12,7 +12,7 @@ async fn wait_for(etcd: &Etcd, holds: fn(i64) -> bool) {
         match lease.map(|lease| lease.ttl) {
             Ok(-1) => panic!("the lease has ended"),
             Ok(left) if holds(left) => return,
-            _ => tokio::time::sleep(Duration::from_millis(20)).await,
+            _ => tokio::time::sleep(Duration::from_millis(200)).await,
         }
     }
 }

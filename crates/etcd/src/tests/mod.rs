@@ -53,6 +53,16 @@ impl Etcd {
         self.put_with(key, value, 0).await.unwrap()
     }
 
+    /// Puts the keys `0`, `1` and so on in one transaction.
+    async fn put_many(&self, count: usize) -> Result<TxnResponse, Status> {
+        let put = |number: usize| {
+            let request = PutRequest { key: number.to_string().into(), ..Default::default() };
+            RequestOp { request_put: Some(Box::new(request)), ..Default::default() }
+        };
+        let request = TxnRequest { success: (0..count).map(put).collect(), ..Default::default() };
+        self.0.call("/etcdserverpb.KV/Txn", request).await
+    }
+
     async fn all(&self, serializable: bool) -> Result<RangeResponse, Status> {
         let request =
             RangeRequest { key: "\0".into(), range_end: "\0".into(), serializable, ..Default::default() };

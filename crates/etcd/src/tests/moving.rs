@@ -2,13 +2,20 @@
 
 use std::path::Path;
 
-use atomix::Atomix;
+use atomix::{Atomix, ReplicaBuilder};
 
 use super::*;
 use crate::{COMMAND_BYTES, Import, ImportError};
 
 async fn server(directory: &Path) -> (Replica, Listening) {
-    let builder = patient(Replica::builder("127.0.0.1:0")).data_dir(directory).registry(register);
+    server_with(directory, patient).await
+}
+
+async fn server_with(
+    directory: &Path,
+    settings: fn(ReplicaBuilder) -> ReplicaBuilder,
+) -> (Replica, Listening) {
+    let builder = settings(Replica::builder("127.0.0.1:0")).data_dir(directory).registry(register);
     let replica = builder.command_bytes(COMMAND_BYTES).bootstrap(["127.0.0.1:0"]).await.unwrap();
     replica.ready().await.unwrap();
     let door = Listening::of(Gateway::builder(&replica));
@@ -92,7 +99,8 @@ async fn after_a_restore_the_revision_is_above_all_that_were_lost() {
     let lost = door.etcd.put("a", "lost").await;
 
     atomix::restore(&backup, &restored, register).unwrap();
-    let (_new, door) = server(&restored).await;
+    // This server waits for an election timeout before it leads, so a long one would slow the test down.
+    let (_new, door) = server_with(&restored, |server| server).await;
     let found = door.etcd.all(false).await.unwrap();
     assert!(found.kvs[0].value == "saved" && revision(found.header) > lost);
     assert_watch_ends(&door.etcd, lost).await;

@@ -35,7 +35,7 @@ async fn a_watch_catches_up_across_many_changes_of_other_keys() {
     let (_cluster, [TestGateway { etcd, .. }]) = &start().await;
     // One search looks at 4,096 changes.
     for _ in 0..42 {
-        futures_util::future::join_all((0..100).map(|_| etcd.put("a", ""))).await;
+        etcd.put_many(100).await.unwrap();
     }
     let written = etcd.put("b", "").await;
     let request = WatchCreateRequest {

@@ -53,7 +53,7 @@ async fn until<T>(mut look: impl AsyncFnMut() -> Option<T>) -> T {
         loop {
             match look().await {
                 Some(found) => return found,
-                None => sleep(Duration::from_millis(10)).await,
+                None => sleep(Duration::from_millis(50)).await,
             }
         }
     })

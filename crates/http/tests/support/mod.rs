@@ -37,11 +37,7 @@ impl World {
         servers: usize,
         settings: impl FnOnce(GatewayBuilder) -> GatewayBuilder,
     ) -> Self {
-        // With several servers, the tests wait for elections.
-        let is_patient = servers == 1 && !is_clock_paused();
-        let cluster = Cluster::dev(servers);
-        let cluster = if is_patient { cluster.configure(|_, server| patient(server)) } else { cluster };
-        Self::of(cluster, settings).await
+        Self::of(cluster(servers), settings).await
     }
 
     pub(crate) async fn of(
@@ -68,16 +64,24 @@ impl World {
     }
 }
 
+/// Returns the builder of a cluster whose timeouts suit the test's clock.
+pub(crate) fn cluster(servers: usize) -> ClusterBuilder {
+    // A test with several servers waits for their elections, so it keeps the default timeouts.
+    let is_patient = servers == 1 && !is_clock_paused();
+    Cluster::dev(servers).configure(move |_, server| if is_patient { patient(server) } else { server })
+}
+
 async fn start(cluster: ClusterBuilder) -> (Cluster, Atomix) {
     // A single server in virtual time defaults to a heartbeat that is so slow that healthy clients
     // sometimes reconnect, which would disturb the tests of outages.
-    let cluster = cluster.configure(|_, server| server.heartbeat(Duration::from_millis(100)));
+    let quicken = |_, server: ReplicaBuilder| server.heartbeat(Duration::from_millis(100));
+    let cluster = if is_clock_paused() { cluster.configure(quicken) } else { cluster };
     let cluster = cluster.await.unwrap();
     let atomix = cluster.client().await.unwrap();
     (cluster, atomix)
 }
 
-/// Gives a single server in real time timeouts that a busy machine doesn't reach. It still elects itself
+/// Makes a single server's timeouts so long that a busy machine doesn't reach them. It still elects itself
 /// immediately.
 pub(crate) fn patient(server: ReplicaBuilder) -> ReplicaBuilder {
     server
