@@ -10,7 +10,7 @@ use crate::{Atomix, Consistency, Error, Index, ResourceError};
 impl Atomix {
     /// The highest number that a cluster skips to.
     #[doc(hidden)]
-    pub const HIGHEST_SKIP: Index = HIGHEST;
+    pub const HIGHEST_SKIP: Index = HIGHEST.to_application();
 
     /// Returns whether [`Atomix::skip_past`] would succeed, without changing anything.
     ///
@@ -19,7 +19,7 @@ impl Atomix {
     #[doc(hidden)]
     pub async fn can_skip_past(&self, number: Index) -> Result<bool, Error> {
         // Every cluster is already past its first entry.
-        Ok(number <= HIGHEST && self.skip_past(Index(1)).await?)
+        Ok(number <= Self::HIGHEST_SKIP && self.skip_past(Index(1)).await?)
     }
 
     /// Asks the leader to give all later log entries higher numbers than `number`. The leader responds before

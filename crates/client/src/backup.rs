@@ -7,7 +7,7 @@ use atomix_protocol::client::{BackupAnswer, BackupRequest, ClientRequest, Client
 use atomix_protocol::codec::Frame;
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::status::Status;
-use atomix_protocol::{Address, ClusterId, Index, MemberKind};
+use atomix_protocol::{Address, ClusterId, EntryNumber, Index, MemberKind};
 use atomix_transport::Transport;
 use bytes::Bytes;
 use tokio::time::{self, Instant, sleep};
@@ -37,7 +37,8 @@ impl Backup {
     /// Starts downloading a snapshot that includes all log entries up to and including `index`.
     ///
     /// `index` is the entry's number, as in the response to a linearizable query. The server takes a new
-    /// snapshot if necessary.
+    /// snapshot if necessary. You must not pass a log index from a server's status, because the numbers are
+    /// far ahead of it and you could get an older snapshot.
     ///
     /// # Errors
     /// Returns [`ClientError::Unreachable`] if the server can't provide such a snapshot or doesn't respond
@@ -66,7 +67,7 @@ impl Backup {
                 rpc.relay_to_leader().await?;
             }
             loop {
-                match ask(&mut rpc, BackupRequest::Begin(index)).await? {
+                match ask(&mut rpc, BackupRequest::Begin(EntryNumber::from_application(index))).await? {
                     (BackupAnswer::Begins(meta), _) => return Ok((rpc, meta)),
                     _ => sleep(PAUSE).await,
                 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use atomix_protocol::client::ClientRequest;
 use atomix_protocol::codec::Frame;
-use atomix_protocol::{Address, ClusterId, Index};
+use atomix_protocol::{Address, ClusterId, EntryNumber, Index};
 use atomix_transport::Transport;
 
 use crate::ClientError;
@@ -28,17 +28,17 @@ pub async fn skip_past(
     past: Index,
     timeout: Duration,
 ) -> Result<bool, ClientError> {
-    search(transport, addresses, cluster, SkipPast(past), timeout).await
+    search(transport, addresses, cluster, SkipPast(EntryNumber::from_application(past)), timeout).await
 }
 
-struct SkipPast(Index);
+struct SkipPast(EntryNumber);
 
 impl Request for SkipPast {
     type Outcome = bool;
 
     async fn send(&self, rpc: &mut RpcConnection) -> Result<Answer<bool>, Failure> {
         let pick = |frame| match frame {
-            Frame::Request(ClientRequest::Skip(past)) => Some(past > Index::ZERO),
+            Frame::Request(ClientRequest::Skip(past)) => Some(past > EntryNumber::ZERO),
             _ => None,
         };
         rpc.ask_leader(ClientRequest::Skip(self.0), pick).await

@@ -6,7 +6,7 @@ use std::thread;
 
 use crate::support::{SESSION, Script, Server, options};
 use atomix_client::Client;
-use atomix_protocol::{Index, InstanceId};
+use atomix_protocol::{EntryNumber, InstanceId};
 use atomix_session::{EventSink, Session, SessionState};
 use atomix_transport::MemoryNetwork;
 use parking_lot::Mutex;
@@ -68,7 +68,11 @@ async fn e6_an_event_is_acknowledged_once_its_sinks_have_it() {
     let seen = Seen::default();
     let _subscription = session.events(InstanceId(5), sink(&seen, "sink"));
     server.publish_atomic(&[5], "join");
-    server.acknowledged.wait_for(|index| *index == Index(SESSION.0 + 1)).await.expect("the server stands");
+    server
+        .acknowledged
+        .wait_for(|index| *index == EntryNumber(SESSION.0 + 1))
+        .await
+        .expect("the server stands");
     assert_eq!(*seen.lock(), ["sink 8 join"], "the event is acknowledged without any further handler");
 }
 

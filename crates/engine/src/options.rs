@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 
 use atomix_protocol::access::Limit;
 use atomix_protocol::upgrade::Hold;
-use atomix_protocol::{Address, BootNonce, ClusterId, Incarnation, Index, LocalTime, MemberKind, limits};
+use atomix_protocol::{
+    Address, BootNonce, ClusterId, EntryNumber, Incarnation, LocalTime, MemberKind, limits,
+};
 
 use crate::admission::origin::Origin;
 use crate::autopilot::AutopilotOptions;
@@ -106,7 +108,7 @@ pub struct Options {
     pub fresh_cluster: ClusterId,
     /// The number that the wall clock stood for at a local time. It grows by one per millisecond, and a new
     /// cluster's IDs and fencing tokens start from it. If this is `None`, they start from the log index.
-    pub clock_number: Option<(Index, LocalTime)>,
+    pub clock_number: Option<(EntryNumber, LocalTime)>,
     /// Identifies this process. The driver chooses it randomly on every start.
     pub boot_nonce: BootNonce,
     /// The seed for all random delays. The driver chooses it randomly.

@@ -11,7 +11,9 @@ use crate::access::{Denial, Limit};
 use crate::change::{Change, ChangeRefused, Plan, TransferRefused};
 use crate::entry::EntryId;
 use crate::expulsion::Expelled;
-use crate::ids::{Address, ClientId, Index, InstanceId, Sequence, ServerId, SessionId, SessionKey, Term};
+use crate::ids::{
+    Address, ClientId, EntryNumber, Index, InstanceId, Sequence, ServerId, SessionId, SessionKey, Term,
+};
 use crate::introduction::Introduction;
 use crate::member::Configuration;
 use crate::missing_right::MissingRight;
@@ -29,8 +31,8 @@ use crate::upgrade::{UpgradeAction, UpgradeStatus};
 /// to detect a cluster that was reset to older data (S12).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leadership {
-    /// The log index of the leader's no-op entry.
-    pub since: Index,
+    /// The number of the leader's no-op entry.
+    pub since: EntryNumber,
     /// The random number that identifies the leader's process.
     pub nonce: u64,
 }
@@ -38,8 +40,8 @@ pub struct Leadership {
 /// How much of the cluster's history a client has seen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seen {
-    /// The highest log index in any response or event that the client has received.
-    pub index: Index,
+    /// The highest entry number in any response or event that the client has received.
+    pub index: EntryNumber,
     /// Identifies the most recent Raft leader that a server told the client about.
     pub leadership: Option<Leadership>,
 }
@@ -66,8 +68,8 @@ pub enum ClientRequest {
     /// Acknowledges events without waiting for the next command or keep-alive. The client uses this for
     /// events that require an immediate acknowledgment.
     Acknowledge {
-        /// The index of the last event to acknowledge.
-        event: Index,
+        /// The entry number of the last event to acknowledge.
+        event: EntryNumber,
     },
     /// Closes the session that is attached to this connection.
     Close,
@@ -97,16 +99,16 @@ pub enum ClientRequest {
     /// safe to retry.
     ///
     /// The leader responds with the same frame once it has proposed the skip, or if none is needed. If the
-    /// cluster can't skip that far, the response contains [`Index::ZERO`] instead.
-    Skip(Index),
+    /// cluster can't skip that far, the response contains [`EntryNumber::ZERO`] instead.
+    Skip(EntryNumber),
 }
 
 /// One step in downloading a backup from a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupRequest {
-    /// Requests the metadata of a snapshot that includes the given log index. The client repeats this request
-    /// until such a snapshot exists.
-    Begin(Index),
+    /// Requests the metadata of a snapshot that includes the entry with this number. The client repeats this
+    /// request until such a snapshot exists.
+    Begin(EntryNumber),
     /// Requests the data at the given offset of a snapshot, which is identified by its last entry.
     Read(EntryId, u64),
 }
@@ -144,8 +146,8 @@ pub struct Attach {
     pub session: SessionId,
     /// The session's secret key.
     pub key: SessionKey,
-    /// The index of the last event that the client received.
-    pub last_event: Index,
+    /// The entry number of the last event that the client received.
+    pub last_event: EntryNumber,
     /// Whether the connection is only used for queries, in which case the server doesn't have to be the
     /// leader.
     pub read_only: bool,
@@ -178,8 +180,8 @@ pub struct QueryHeader {
     pub ticket: u64,
     /// The consistency level of the read.
     pub consistency: Consistency,
-    /// The log index that the server must have applied before it responds.
-    pub after_index: Index,
+    /// The entry number that the server must have applied before it responds.
+    pub after_index: EntryNumber,
     /// The sequence number of the session's command that the server must have applied before it responds.
     pub after_sequence: Sequence,
 }
@@ -190,8 +192,8 @@ pub struct KeepAlive {
     /// The number of this keep-alive. The client increases it each time, and the leader's confirmation refers
     /// to it.
     pub contact: u64,
-    /// The index of the last event that the client acknowledges.
-    pub acknowledged_event: Index,
+    /// The entry number of the last event that the client acknowledges.
+    pub acknowledged_event: EntryNumber,
     /// The lowest sequence number for which the client hasn't received a response.
     pub lowest_unanswered: Sequence,
 }
@@ -396,14 +398,14 @@ pub struct Attached {
 pub struct ReplyHeader {
     /// The sequence number of the command.
     pub sequence: Sequence,
-    /// The log index at which the command was applied or skipped. Zero for `ReplyOutcome::ReplyGone`.
-    pub index: Index,
-    /// The index of the event that the client must deliver before it delivers the response.
+    /// The entry number at which the command was applied or skipped. Zero for `ReplyOutcome::ReplyGone`.
+    pub index: EntryNumber,
+    /// The entry number of the event that the client must deliver before it delivers the response.
     ///
     /// This is normally the session's last event at or before `index`. For `ReplyOutcome::ReplyGone`, it is
-    /// the session's latest event. If the cluster abandoned the session, it is the highest possible index, so
-    /// the response is never delivered.
-    pub event_index: Index,
+    /// the session's latest event. If the cluster abandoned the session, it is the highest possible number,
+    /// so the response is never delivered.
+    pub event_index: EntryNumber,
     /// Whether the command was applied.
     pub outcome: ReplyOutcome,
 }
@@ -446,13 +448,13 @@ pub enum NotLogged {
 pub struct AnswerHeader {
     /// The ticket from the query's header.
     pub ticket: u64,
-    /// The log index of the state that the query read.
-    pub index: Index,
-    /// The index of the event that the client must deliver before it delivers the response.
+    /// The entry number of the state that the query read.
+    pub index: EntryNumber,
+    /// The entry number of the event that the client must deliver before it delivers the response.
     ///
     /// This is normally the session's last event at or before `index`. If the cluster abandoned the session,
-    /// it is the highest possible index, so the response is never delivered.
-    pub event_index: Index,
+    /// it is the highest possible number, so the response is never delivered.
+    pub event_index: EntryNumber,
 }
 
 /// The reason why a server didn't evaluate a query. Unless the query is forbidden, the client retries it
@@ -462,7 +464,7 @@ pub enum NotAnswered {
     /// This server can't provide the requested consistency right now. Contains the address of a server that
     /// might be able to, if one is known.
     Redirect(Option<Address>),
-    /// The server did not apply the required index or command in time.
+    /// The server did not apply the required entry number or command in time.
     TimedOut,
     /// The server has reached a limit.
     Busy,
@@ -473,11 +475,11 @@ pub enum NotAnswered {
 /// The header of a frame that carries the events that one log entry published to a session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventHeader {
-    /// The log index at which the events were published.
-    pub index: Index,
-    /// The log index of the session's previous events, or zero if there are none. The client uses this to
+    /// The entry number at which the events were published.
+    pub index: EntryNumber,
+    /// The entry number of the session's previous events, or zero if there are none. The client uses this to
     /// detect missing events.
-    pub previous: Index,
+    pub previous: EntryNumber,
     /// Whether a command or query is waiting for these events to be acknowledged. If so, the client
     /// acknowledges them immediately in a separate frame.
     pub atomic: bool,

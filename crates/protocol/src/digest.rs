@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Index, ResourceId, Term};
+use crate::ids::{EntryNumber, Index, ResourceId, Term};
 
 /// The feature name that a server announces to show that it can compare digests. Features are announced in
 /// the same list as resource types.
@@ -14,8 +14,8 @@ pub const DIGESTS: &str = crate::feature::Feature::Digests.name();
 /// Identifies what a digest covers. Servers only compare digests that have the same key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct DigestKey {
-    /// The index of the log entry that used the resource.
-    pub index: Index,
+    /// The number of the log entry that used the resource.
+    pub index: EntryNumber,
     /// The ID of the resource.
     pub resource: ResourceId,
     /// Whether the digest covers the entry's effects or the resulting state.
@@ -63,9 +63,9 @@ pub struct DigestReport {
 pub struct Stop {
     /// The ID of the resource.
     pub resource: ResourceId,
-    /// The index of the entry at which the resource's code panicked, or `None` if the resource is being
+    /// The number of the entry at which the resource's code panicked, or `None` if the resource is being
     /// stopped because its copies diverged.
-    pub since: Option<Index>,
+    pub since: Option<EntryNumber>,
     /// The reason that is reported to clients.
     pub reason: String,
     /// The term in which the leader decided to stop the resource. The entry has no effect in any other term.

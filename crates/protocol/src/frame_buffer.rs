@@ -130,7 +130,7 @@ mod tests {
     use super::*;
     use crate::client::ClientRequest;
     use crate::session::SessionEntry;
-    use crate::{Index, Sequence, SessionId};
+    use crate::{EntryNumber, Sequence, SessionId};
 
     #[test]
     fn frames_that_share_memory_have_the_bytes_of_single_ones() {
@@ -139,7 +139,7 @@ mod tests {
             session: SessionId(u64::MAX),
             sequence: greatest,
             lowest_unanswered: greatest,
-            acknowledged_event: Index(u64::MAX),
+            acknowledged_event: EntryNumber(u64::MAX),
         };
         let single = |entry: SessionEntry| {
             Frame::Request(ClientRequest::Command(entry.encode())).encode(GroupId::DEFAULT)

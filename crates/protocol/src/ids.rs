@@ -84,8 +84,20 @@ counter! {
 counter! {
     /// The position of an entry in the replicated log.
     ///
-    /// The first entry has index one. Zero is the position before the first entry.
+    /// In a storage backend, a server's status and a backup's metadata, this is the entry's *log index*. The
+    /// first entry has index one, and zero is the position before the first entry.
+    ///
+    /// Versions, fencing tokens and the other positions that resources and clients see are the entry's
+    /// *number* instead. Numbers increase with every entry too, but they start far above the log indexes, so
+    /// you must not compare one kind with the other.
     Index
+}
+counter! {
+    /// The number by which sessions, resources and clients identify a log entry.
+    ///
+    /// The number is the entry's log index plus the amount that the cluster has [skipped](crate::skip). Only
+    /// the session table knows the skips, so only it can convert between the two.
+    EntryNumber
 }
 counter! {
     /// The sequence number of a command within its session, starting at one.
@@ -110,17 +122,17 @@ number! {
     GroupId(u32)
 }
 number! {
-    /// The ID of a session, which is the index of the log entry that opened the session.
+    /// The ID of a session, which is the number of the log entry that opened the session.
     SessionId(u64)
 }
 number! {
     /// The ID of a resource instance, which is what a session gets when it opens a resource.
     ///
-    /// The ID is the index of the log entry that opened the instance.
+    /// The ID is the number of the log entry that opened the instance.
     InstanceId(u64)
 }
 number! {
-    /// The ID of a resource, which is the index of the log entry that created the resource.
+    /// The ID of a resource, which is the number of the log entry that created the resource.
     ///
     /// If you delete a resource and create another one at the same path, the new resource has a different ID.
     ResourceId(u64)
@@ -169,6 +181,21 @@ impl fmt::Debug for SessionKey {
 impl fmt::Display for SessionKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:032x}", self.0)
+    }
+}
+
+impl EntryNumber {
+    /// Returns the number as resources and applications see it. The result is not a log index.
+    #[must_use]
+    pub const fn to_application(self) -> Index {
+        Index(self.0)
+    }
+
+    /// Returns the number that a resource or an application means by `position`, such as a version. You must
+    /// not pass a log index.
+    #[must_use]
+    pub const fn from_application(position: Index) -> Self {
+        EntryNumber(position.0)
     }
 }
 

@@ -120,8 +120,8 @@ pub use durable::{HardState, Identity, WriteBatch};
 pub use effect::{Effect, HasEffect};
 pub use entry::{Entry, EntryId, EntryKind};
 pub use ids::{
-    Address, BootNonce, ClientId, ClusterId, GroupId, Incarnation, Index, InstanceId, LinkId, ResourceId,
-    Round, Sequence, ServerId, SessionId, SessionKey, Term,
+    Address, BootNonce, ClientId, ClusterId, EntryNumber, GroupId, Incarnation, Index, InstanceId, LinkId,
+    ResourceId, Round, Sequence, ServerId, SessionId, SessionKey, Term,
 };
 pub use member::{Configuration, Member, MemberKind};
 pub use time::{ClusterTime, LocalTime};

@@ -62,7 +62,7 @@ mod tests {
     use crate::codec::Frame;
     use crate::envelope::OperationStatus;
     use crate::stop::stop_reason;
-    use crate::{GroupId, Index, Sequence};
+    use crate::{EntryNumber, GroupId, Sequence};
 
     #[test]
     fn golden_bytes_that_earlier_versions_do_not_take_for_something_else() {
@@ -77,7 +77,7 @@ mod tests {
 
     #[test]
     fn the_longest_headers_fit() {
-        let index = Index(u64::MAX);
+        let index = EntryNumber(u64::MAX);
         let outcome = ReplyOutcome::Applied;
         let reply = ReplyHeader { sequence: Sequence(u64::MAX), index, event_index: index, outcome };
         let answer = AnswerHeader { ticket: u64::MAX, index, event_index: index };

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec;
 use crate::envelope::OperationStatus;
-use crate::ids::Index;
+use crate::ids::EntryNumber;
 use crate::tags::{DELIVERED, FIND_KIND, LIST};
 
 /// A query that waits until the events of a log entry have been delivered.
@@ -17,8 +17,8 @@ use crate::tags::{DELIVERED, FIND_KIND, LIST};
 /// (E6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delivered {
-    /// The log index of the command that published the events.
-    pub index: Index,
+    /// The entry number of the command that published the events.
+    pub index: EntryNumber,
 }
 
 impl Delivered {
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn golden_bytes_that_earlier_versions_do_not_take_for_something_else() {
-        let delivered = Delivered { index: Index(300) };
+        let delivered = Delivered { index: EntryNumber(300) };
         assert_eq!(delivered.encode()[..], [6, 0xac, 2]);
         assert_eq!(Delivered::decode(&delivered.encode()), Some(delivered));
         assert!(Envelope::decode(&delivered.encode()).is_err());

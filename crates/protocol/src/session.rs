@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, DecodeError};
 use crate::digest::Stop;
-use crate::ids::{ClientId, Index, Sequence, SessionId, SessionKey, Term};
+use crate::ids::{ClientId, EntryNumber, Sequence, SessionId, SessionKey, Term};
 
 /// A log entry that the session table applies.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub enum SessionEntry {
     Stop(Stop),
 }
 
-/// A log entry that opens a session. The entry's index becomes the session's ID.
+/// A log entry that opens a session. The entry's number becomes the session's ID.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Open {
     /// The client's ID.
@@ -74,8 +74,8 @@ pub struct CommandHeader {
     /// The lowest sequence number for which the client hasn't received a response. Servers may discard the
     /// responses to all earlier commands.
     pub lowest_unanswered: Sequence,
-    /// The index of the last event that the client acknowledges.
-    pub acknowledged_event: Index,
+    /// The entry number of the last event that the client acknowledges.
+    pub acknowledged_event: EntryNumber,
 }
 
 /// A log entry that closes a session at its client's request.
@@ -110,8 +110,8 @@ pub struct Overflow {
 pub struct Acknowledged {
     /// The ID of the session.
     pub session: SessionId,
-    /// The index of the last acknowledged event.
-    pub event: Index,
+    /// The entry number of the last acknowledged event.
+    pub event: EntryNumber,
     /// The lowest sequence number for which the client hasn't received a response.
     pub lowest_unanswered: Sequence,
 }

@@ -2,17 +2,21 @@
 //!
 //! Session IDs, fencing tokens, versions and generated IDs all come from the *number* of a log entry. That
 //! number is the entry's log index plus the amount that the cluster has skipped. Sessions, resources and
-//! clients see only numbers, and Raft and storage see only log indexes. Both have the type [`Index`].
+//! clients see only numbers, and Raft and storage see only log indexes.
+//!
+//! Code that handles both kinds uses [`EntryNumber`] for a number and [`Index`] for a log index, so mixing
+//! them up doesn't compile. Resources and applications get their numbers as an `Index`, through
+//! [`EntryNumber::to_application`].
 
 use alloc::format;
 use alloc::string::String;
 
 use crate::feature::Record;
-use crate::ids::Index;
+use crate::ids::{EntryNumber, Index};
 
 /// The highest number that a cluster skips to. Generated IDs reach 2^53 at the number 2^41, which leaves room
 /// for 550 billion more entries.
-pub const HIGHEST: Index = Index(3 << 39);
+pub const HIGHEST: EntryNumber = EntryNumber(3 << 39);
 
 /// A skip, as it is recorded among the feature versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

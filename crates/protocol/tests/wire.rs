@@ -37,12 +37,12 @@ use atomix_protocol::session::{
 use atomix_protocol::status::Status;
 use atomix_protocol::{
     Address, BootNonce, ClientId, ClusterId, ClusterTime, Configuration, DecodeError, Entry, EntryId,
-    EntryKind, GroupId, Incarnation, Index, InstanceId, Member, MemberKind, ResourceId, Round, Sequence,
-    ServerId, SessionId, SessionKey, Term,
+    EntryKind, EntryNumber, GroupId, Incarnation, Index, InstanceId, Member, MemberKind, ResourceId, Round,
+    Sequence, ServerId, SessionId, SessionKey, Term,
 };
 use bytes::Bytes;
 
-const LEADERSHIP: Leadership = Leadership { since: Index(280), nonce: 0xB1 };
+const LEADERSHIP: Leadership = Leadership { since: EntryNumber(280), nonce: 0xB1 };
 const GROUP: GroupId = GroupId::DEFAULT;
 
 fn id(term: u64, index: u64) -> EntryId {
@@ -216,7 +216,7 @@ fn request_frames() -> Vec<(&'static str, Frame)> {
     let query = |consistency| QueryHeader {
         ticket: 4,
         consistency,
-        after_index: Index(300),
+        after_index: EntryNumber(300),
         after_sequence: Sequence(12),
     };
     let body = Bytes::from_static(b"body");
@@ -230,7 +230,7 @@ fn request_frames() -> Vec<(&'static str, Frame)> {
             ClientRequest::Attach(Attach {
                 session: SessionId(17),
                 key,
-                last_event: Index(16),
+                last_event: EntryNumber(16),
                 read_only: true,
             }),
         ),
@@ -242,15 +242,15 @@ fn request_frames() -> Vec<(&'static str, Frame)> {
             "keep-alive",
             ClientRequest::KeepAlive(KeepAlive {
                 contact: 3,
-                acknowledged_event: Index(16),
+                acknowledged_event: EntryNumber(16),
                 lowest_unanswered: Sequence(12),
             }),
         ),
-        ("acknowledge", ClientRequest::Acknowledge { event: Index(16) }),
+        ("acknowledge", ClientRequest::Acknowledge { event: EntryNumber(16) }),
         ("close", ClientRequest::Close),
         ("status", ClientRequest::Status),
         ("seen, nothing", ClientRequest::Seen(Seen::default())),
-        ("seen", ClientRequest::Seen(Seen { index: Index(300), leadership: Some(LEADERSHIP) })),
+        ("seen", ClientRequest::Seen(Seen { index: EntryNumber(300), leadership: Some(LEADERSHIP) })),
     ]
     .into_iter()
     .map(|(name, request)| (name, Frame::Request(request)))
@@ -258,7 +258,7 @@ fn request_frames() -> Vec<(&'static str, Frame)> {
 }
 
 fn reply(outcome: ReplyOutcome) -> ReplyHeader {
-    ReplyHeader { sequence: Sequence(12), index: Index(300), event_index: Index(16), outcome }
+    ReplyHeader { sequence: Sequence(12), index: EntryNumber(300), event_index: EntryNumber(16), outcome }
 }
 
 fn response_frames() -> Vec<(&'static str, Frame)> {
@@ -277,7 +277,7 @@ fn response_frames() -> Vec<(&'static str, Frame)> {
         (
             "answer",
             ClientResponse::Answer(
-                AnswerHeader { ticket: 4, index: Index(300), event_index: Index(16) },
+                AnswerHeader { ticket: 4, index: EntryNumber(300), event_index: EntryNumber(16) },
                 body.clone(),
             ),
         ),
@@ -286,8 +286,8 @@ fn response_frames() -> Vec<(&'static str, Frame)> {
             "event",
             ClientResponse::Event(
                 EventHeader {
-                    index: Index(18),
-                    previous: Index(16),
+                    index: EntryNumber(18),
+                    previous: EntryNumber(16),
                     atomic: true,
                     bodies: vec![4],
                     parts: vec![(InstanceId(20), 0), (InstanceId(21), 0)],
@@ -332,7 +332,7 @@ fn response_frames() -> Vec<(&'static str, Frame)> {
 }
 
 fn backup_frames() -> Vec<(&'static str, Frame)> {
-    let asked = [BackupRequest::Begin(Index(300)), BackupRequest::Read(id(9, 300), 1 << 20)];
+    let asked = [BackupRequest::Begin(EntryNumber(300)), BackupRequest::Read(id(9, 300), 1 << 20)];
     let answers = [
         (BackupAnswer::NotYet, Bytes::new()),
         (BackupAnswer::Begins(snapshot()), Bytes::new()),
@@ -377,7 +377,7 @@ fn entries() -> Vec<(&'static str, SessionEntry)> {
         session: SessionId(17),
         sequence: Sequence(12),
         lowest_unanswered: Sequence(11),
-        acknowledged_event: Index(16),
+        acknowledged_event: EntryNumber(16),
     };
     let open = Open {
         client: ClientId(0xC),
@@ -387,7 +387,7 @@ fn entries() -> Vec<(&'static str, SessionEntry)> {
         timeout_ms: 5_000,
     };
     let acknowledged =
-        Acknowledged { session: SessionId(17), event: Index(16), lowest_unanswered: Sequence(12) };
+        Acknowledged { session: SessionId(17), event: EntryNumber(16), lowest_unanswered: Sequence(12) };
     vec![
         ("open", SessionEntry::Open(open)),
         ("command", SessionEntry::Command(header, Bytes::from_static(b"body"))),
@@ -405,7 +405,7 @@ fn entries() -> Vec<(&'static str, SessionEntry)> {
             "stop",
             SessionEntry::Stop(Stop {
                 resource: ResourceId(19),
-                since: Some(Index(18)),
+                since: Some(EntryNumber(18)),
                 reason: "why".into(),
                 decided_in: Term(9),
             }),

@@ -7,7 +7,7 @@ use atomix_engine::{AutopilotOptions, Options};
 use atomix_protocol::access::Limit;
 use atomix_protocol::autopilot::{SEEDS, ZONE_BYTES};
 use atomix_protocol::nameplate::parse_name;
-use atomix_protocol::{BootNonce, ClusterId, Incarnation, Index, MemberKind, limits, oversize};
+use atomix_protocol::{BootNonce, ClusterId, EntryNumber, Incarnation, MemberKind, limits, oversize};
 use atomix_transport::Transport;
 
 use crate::server::{descriptors_for_links, random_u64, random_u128};
@@ -202,9 +202,9 @@ pub(crate) fn engine_options(
 
 /// Returns the number from which a new cluster starts at `time`, which is the milliseconds since [`EPOCH`].
 /// An earlier cluster hasn't reached that number unless it averaged 1,000 entries per second (L33).
-fn clock_number(time: SystemTime) -> Option<Index> {
+fn clock_number(time: SystemTime) -> Option<EntryNumber> {
     let millis = time.duration_since(UNIX_EPOCH + EPOCH).ok()?.as_millis();
-    Some(Index(u64::try_from(millis).map_or(LATEST, |millis| millis.min(LATEST))))
+    Some(EntryNumber(u64::try_from(millis).map_or(LATEST, |millis| millis.min(LATEST))))
 }
 
 /// Validates the configured limits, and caps the connection limit at what `links` and the process's file
@@ -232,9 +232,9 @@ mod tests {
     #[test]
     fn l33_no_clock_pushes_ids_past_53_bits() {
         let at = |seconds| clock_number(UNIX_EPOCH + Duration::from_secs(seconds));
-        assert_eq!([at(0), at(EPOCH.as_secs() + 2)], [None, Some(Index(2_000))]);
+        assert_eq!([at(0), at(EPOCH.as_secs() + 2)], [None, Some(EntryNumber(2_000))]);
         for year in [2061, 2100, 9999, 300_000_000] {
-            assert_eq!(at((year - 1970) * 31_557_600), Some(Index(1 << 40)), "{year}");
+            assert_eq!(at((year - 1970) * 31_557_600), Some(EntryNumber(1 << 40)), "{year}");
         }
     }
 }

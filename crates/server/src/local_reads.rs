@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use atomix_engine::Engine;
-use atomix_protocol::Index;
+use atomix_protocol::{EntryNumber, Index};
 use atomix_session::StateMachine;
 use tokio::sync::{mpsc, oneshot};
 
@@ -34,7 +34,7 @@ impl MachineReader {
         read: impl FnOnce(Index, &dyn StateMachine) -> T + Send + 'static,
     ) -> Option<T> {
         let (answer, answered) = oneshot::channel();
-        self.0.send((from, Box::new(Pending { read, answer }))).await.ok()?;
+        self.0.send((EntryNumber::from_application(from), Box::new(Pending { read, answer }))).await.ok()?;
         answered.await.ok()
     }
 
@@ -46,11 +46,11 @@ impl MachineReader {
     }
 }
 
-pub(crate) type Request = (Index, Box<dyn Read>);
+pub(crate) type Request = (EntryNumber, Box<dyn Read>);
 
 pub(crate) trait Read: Send {
     fn is_abandoned(&self) -> bool;
-    fn run(self: Box<Self>, index: Index, machine: &dyn StateMachine);
+    fn run(self: Box<Self>, number: EntryNumber, machine: &dyn StateMachine);
 }
 
 struct Pending<F, T> {
@@ -63,10 +63,10 @@ impl<T: Send, F: FnOnce(Index, &dyn StateMachine) -> T + Send> Read for Pending<
         self.answer.is_closed()
     }
 
-    fn run(self: Box<Self>, index: Index, machine: &dyn StateMachine) {
+    fn run(self: Box<Self>, number: EntryNumber, machine: &dyn StateMachine) {
         let Pending { read, answer } = *self;
         // A read can't change the state, so the server can safely continue if it panics.
-        if let Ok(result) = catch_unwind(AssertUnwindSafe(|| read(index, machine))) {
+        if let Ok(result) = catch_unwind(AssertUnwindSafe(|| read(number.to_application(), machine))) {
             _ = answer.send(result);
         }
     }
@@ -75,8 +75,8 @@ impl<T: Send, F: FnOnce(Index, &dyn StateMachine) -> T + Send> Read for Pending<
 /// The local reads that the event loop has yet to run.
 pub(crate) struct LocalReads {
     pub(crate) requests: mpsc::Receiver<Request>,
-    /// The waiting reads, ordered by the position that they need and then by arrival.
-    waiting: BTreeMap<(Index, u64), Box<dyn Read>>,
+    /// The waiting reads, ordered by the number of the entry that they need and then by arrival.
+    waiting: BTreeMap<(EntryNumber, u64), Box<dyn Read>>,
     arrived: u64,
     /// Abandoned reads are removed when `waiting` reaches this size. The threshold is at least twice the size
     /// after the previous sweep, which keeps the amortized cost constant.
@@ -99,7 +99,7 @@ impl LocalReads {
         self.waiting.insert((from, self.arrived), read);
     }
 
-    /// Runs every waiting read whose log index has been applied. If the server has no copy of the state,
+    /// Runs every waiting read whose entry has been applied. If the server has no copy of the state,
     /// drops all waiting reads instead.
     pub(crate) fn serve(&mut self, engine: &Engine) {
         for _ in 0..PER_ITERATION {
@@ -112,12 +112,9 @@ impl LocalReads {
         if engine.lacks_copy() {
             return self.waiting.clear();
         }
-        let table = engine.table();
-        let (applied, number) = (table.applied().0, table.applied_number());
-        let reached =
-            self.waiting.extract_if(..=(number, u64::MAX), |(from, _), _| table.index_for(*from) <= applied);
-        for (_, read) in reached {
-            read.run(number, engine.machine());
+        let applied = engine.table().applied_number();
+        for (_, read) in self.waiting.extract_if(..=(applied, u64::MAX), |_, _| true) {
+            read.run(applied, engine.machine());
         }
     }
 }
@@ -131,7 +128,7 @@ mod tests {
         let (mut reads, _) = LocalReads::new();
         let mut add = || {
             let (answer, answered) = oneshot::channel();
-            reads.add((Index(9), Box::new(Pending { read: |_, _: &dyn StateMachine| (), answer })));
+            reads.add((EntryNumber(9), Box::new(Pending { read: |_, _: &dyn StateMachine| (), answer })));
             answered
         };
         let _awaited = add();

@@ -156,6 +156,8 @@ fn keys(link: LinkId, sequences: RangeInclusive<Sequence>) -> RangeInclusive<(Li
 
 #[cfg(test)]
 mod tests {
+    use atomix_protocol::EntryNumber;
+
     use super::*;
 
     #[test]
@@ -168,7 +170,7 @@ mod tests {
                 session,
                 sequence,
                 lowest_unanswered: sequence,
-                acknowledged_event: Index::ZERO,
+                acknowledged_event: EntryNumber::ZERO,
             };
             let command = ClientRequest::Command(SessionEntry::Command(header, Bytes::new()).encode());
             spans.received(LinkId(number % 2), &Frame::Request(command).encode(GroupId::DEFAULT));

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use atomix_protocol::envelope::{self, Envelope, OpenResource};
 use atomix_protocol::session::{CommandHeader, Expire, Open, SessionEntry};
-use atomix_protocol::{ClientId, Entry, EntryId, EntryKind, SessionKey, Term, limits};
+use atomix_protocol::{ClientId, Entry, EntryId, EntryKind, EntryNumber, SessionKey, Term, limits};
 use atomix_resource::{
-    Bytes, Caller, ClusterTime, Index, InstanceId, Operation, Registry, Resource, Sequence, SessionId,
-    SharedState, Sharing,
+    Bytes, Caller, ClusterTime, InstanceId, Operation, Registry, Resource, Sequence, SessionId, SharedState,
+    Sharing,
 };
 use atomix_session::table::{Limits, Table};
 use atomix_session::{Levels, QueryContext, StateMachine};
@@ -141,8 +141,12 @@ impl fmt::Debug for Server {
 
 /// Returns the entry for a command of a client that has received all earlier replies.
 pub fn command_entry(session: SessionId, sequence: Sequence, envelope: Bytes) -> SessionEntry {
-    let header =
-        CommandHeader { session, sequence, lowest_unanswered: sequence, acknowledged_event: Index::ZERO };
+    let header = CommandHeader {
+        session,
+        sequence,
+        lowest_unanswered: sequence,
+        acknowledged_event: EntryNumber::ZERO,
+    };
     SessionEntry::Command(header, envelope)
 }
 

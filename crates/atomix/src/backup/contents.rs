@@ -52,6 +52,6 @@ impl Contents {
         let registry = Stored::new(move |offset, buffer| file.read_exact_at(buffer, start + offset), part);
         let (ids, resources) =
             stored_resources_with_ids(registry, under).map_err(unreadable)?.into_iter().unzip();
-        Ok((Contents { now: header.meta.time, number, header, resources }, ids))
+        Ok((Contents { now: header.meta.time, number: number.to_application(), header, resources }, ids))
     }
 }

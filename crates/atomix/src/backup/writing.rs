@@ -205,8 +205,8 @@ impl Atomix {
         }
     }
 
-    /// Returns a log index that covers every write acknowledged so far. The response to any linearizable
-    /// query carries such an index.
+    /// Returns an entry number that covers every write acknowledged so far. The response to any
+    /// linearizable query carries such a number.
     async fn acknowledged(&self) -> Result<Index, Error> {
         let exists = Envelope::Exists("/".into());
         let query = self.session().await?.query(exists.encode(), Consistency::Linearizable);
@@ -214,7 +214,7 @@ impl Atomix {
     }
 
     /// Tries the servers in order, and starts a download from the first one that can send a snapshot that
-    /// includes the index `through`.
+    /// includes the entry with the number `through`.
     async fn begin<'a>(
         &self,
         servers: &mut std::slice::Iter<'a, Address>,

@@ -55,7 +55,9 @@ impl LocalReader {
     /// Waits until the replica has applied the log entry at `index`, and then returns its copy of the
     /// resource at `path`.
     ///
-    /// `index` is the entry's number, as in a write's version or [`LocalState::index`].
+    /// `index` is the entry's number, as in a write's version or [`LocalState::index`]. If the cluster
+    /// skipped that number, this call waits for the first entry with a higher one. You must not pass a log
+    /// index from a server's status, because the numbers are far ahead of it and the call wouldn't wait.
     ///
     /// You should wrap this call in a timeout, because a replica that is cut off from the cluster never
     /// receives the entry.
@@ -82,7 +84,7 @@ impl LocalReader {
     }
 }
 
-/// An immutable copy of a resource's state at one log index, which you can read from any thread.
+/// An immutable copy of a resource's state after one log entry, which you can read from any thread.
 ///
 /// If you still hold a `LocalState` when the next command modifies the resource, the server has to clone the
 /// state, just as it does during a snapshot. To make that clone cheap, store the large parts of your state in

@@ -15,7 +15,7 @@ use atomix_protocol::client::{
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::Role;
 use atomix_protocol::session::SessionEntry;
-use atomix_protocol::{ClusterId, GroupId, Index, InstanceId, Sequence, ServerId, SessionId};
+use atomix_protocol::{ClusterId, EntryNumber, GroupId, InstanceId, Sequence, ServerId, SessionId};
 use atomix_transport::{LinkEvent, LinkLimits, Links, MemoryNetwork, Transport};
 use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
@@ -45,7 +45,7 @@ pub(crate) struct Server {
     /// Sessions that were opened and not closed.
     pub(crate) sessions: watch::Receiver<BTreeSet<SessionId>>,
     /// The last acknowledgement in a frame of its own.
-    pub(crate) acknowledged: watch::Receiver<Index>,
+    pub(crate) acknowledged: watch::Receiver<EntryNumber>,
     instructions: mpsc::UnboundedSender<Instruction>,
 }
 
@@ -80,7 +80,7 @@ impl Server {
         let mut links = Links::new(Arc::new(network.clone()), LinkLimits::default());
         links.serve(listener);
         let (sessions, open) = watch::channel(BTreeSet::new());
-        let (acknowledge, acknowledged) = watch::channel(Index::ZERO);
+        let (acknowledge, acknowledged) = watch::channel(EntryNumber::ZERO);
         let (instructions, instructed) = mpsc::unbounded_channel();
         let state = State {
             cluster,
@@ -91,7 +91,7 @@ impl Server {
             sessions,
             acknowledge,
             applied: SESSION.0,
-            last_event: Index::ZERO,
+            last_event: EntryNumber::ZERO,
         };
         tokio::spawn(state.run(instructed));
         Server { sessions: open, acknowledged, instructions }
@@ -146,9 +146,9 @@ struct State {
     /// The session that each attempt opened, so that a repeated request doesn't open another one.
     attempts: BTreeMap<u64, SessionId>,
     sessions: watch::Sender<BTreeSet<SessionId>>,
-    acknowledge: watch::Sender<Index>,
+    acknowledge: watch::Sender<EntryNumber>,
     applied: u64,
-    last_event: Index,
+    last_event: EntryNumber,
 }
 
 impl State {
@@ -258,7 +258,7 @@ impl State {
             ClientRequest::Command(_) | ClientRequest::Query(..) if self.script == Script::Silent => return,
             ClientRequest::Command(entry) => self.apply(&entry),
             ClientRequest::Query(header, body) => {
-                let index = Index(self.applied).max(header.after_index);
+                let index = EntryNumber(self.applied).max(header.after_index);
                 let ticket = header.ticket;
                 let event_index = self.last_event;
                 ClientResponse::Answer(AnswerHeader { ticket, index, event_index }, body)
@@ -277,7 +277,7 @@ impl State {
         if body.starts_with(b"publish") {
             self.publish(&Publication { instances: vec![5, 6], body: body.clone(), atomic: false });
         }
-        let index = Index(self.applied);
+        let index = EntryNumber(self.applied);
         let event_index = self.last_event;
         let sequence = header.sequence;
         let outcome = ReplyOutcome::Applied;
@@ -285,7 +285,7 @@ impl State {
     }
 
     fn publish(&mut self, publication: &Publication) {
-        let index = Index(self.applied);
+        let index = EntryNumber(self.applied);
         let header = EventHeader {
             index,
             previous: std::mem::replace(&mut self.last_event, index),

@@ -1,6 +1,6 @@
 //! Facts that are computed once for a whole batch of commands and queries from one connection.
 
-use atomix_protocol::{Index, LinkId, Sequence};
+use atomix_protocol::{EntryNumber, LinkId, Sequence};
 
 use crate::admission::limits;
 use crate::disk;
@@ -18,7 +18,7 @@ pub(crate) struct Conditions {
     pub(crate) is_disk_full: bool,
     /// The event and response acknowledgments from the previous command's header. If the next command repeats
     /// them, the leader doesn't process them again.
-    pub(crate) acknowledged: Option<(Index, Sequence)>,
+    pub(crate) acknowledged: Option<(EntryNumber, Sequence)>,
 }
 
 impl Conditions {

@@ -51,7 +51,7 @@ impl StateMachineCall {
                 Outcome::Applied(effects)
             }
             Work::Answer(session, query) => {
-                let (index, time) = (state.table.applied_number(), state.table.applied().1);
+                let (index, time) = (state.table.applied_number().to_application(), state.table.applied().1);
                 let cx = QueryContext { index, time, session, levels: state.table.levels() };
                 Outcome::Answered(state.machine.query(&cx, &query))
             }

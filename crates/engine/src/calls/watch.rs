@@ -6,7 +6,7 @@ use core::time::Duration;
 
 use atomix_protocol::slow_call::SlowCall;
 use atomix_protocol::status::Status;
-use atomix_protocol::{Index, LinkId, LocalTime, SessionId};
+use atomix_protocol::{EntryNumber, LinkId, LocalTime, SessionId};
 
 use crate::node::Node;
 use crate::output::Notice;
@@ -26,7 +26,7 @@ const MAX_KEPT: usize = 16;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Caller {
     /// The number of the entry that the call applies or, for a query, of the last applied entry.
-    pub(crate) index: Index,
+    pub(crate) index: EntryNumber,
     pub(crate) session: Option<SessionId>,
     pub(crate) link: Option<LinkId>,
 }

@@ -20,7 +20,7 @@ mod token_check;
 
 use std::collections::BTreeMap;
 
-use atomix_protocol::{Index, LinkId};
+use atomix_protocol::{EntryNumber, Index, LinkId};
 use atomix_session::Action;
 
 use self::relay::Relays;
@@ -35,7 +35,7 @@ pub(crate) struct Connections {
     /// The connections whose handshake is waiting for the response to a probe, keyed by the probe's number.
     contests: BTreeMap<u64, LinkId>,
     /// The version of the ACL rules that the connections were last checked against.
-    compared: Index,
+    compared: EntryNumber,
     /// The last log index at the time when the ACL rules changed. Entries up to this index were admitted
     /// under the old rules and may still open resources, so the connections are checked again once they are
     /// applied.

@@ -126,15 +126,16 @@ pub(crate) fn bound(digests: &mut DigestMap) {
 
 #[cfg(test)]
 mod tests {
-    use atomix_protocol::ResourceId;
     use atomix_protocol::digest::Part;
+    use atomix_protocol::{EntryNumber, ResourceId};
 
     use super::*;
 
     #[test]
     fn m6_a_new_leader_is_told_everything_again() {
         let mut digests = OwnDigests::default();
-        digests.note(vec![(DigestKey { index: Index(5), resource: ResourceId(2), part: Part::State }, 1)]);
+        digests
+            .note(vec![(DigestKey { index: EntryNumber(5), resource: ResourceId(2), part: Part::State }, 1)]);
         let mut told = |term, link| {
             let to = (Term(term), LinkId(link));
             digests.report(7, Index(5), to).digests.len()

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use atomix_protocol::client::EndReason;
 use atomix_protocol::oversize::ReplyTooLarge;
 use atomix_protocol::session::SessionEntry;
-use atomix_protocol::{Entry, EntryKind, Index, LinkId, LocalTime};
+use atomix_protocol::{Entry, EntryKind, EntryNumber, Index, LinkId, LocalTime};
 use atomix_session::table::Effect;
 
 use super::Engine;
@@ -46,7 +46,7 @@ pub(super) struct Calls {
 
 enum Running {
     /// An entry and its number.
-    Entry(Entry, Index),
+    Entry(Entry, EntryNumber),
     Query(Caller),
 }
 

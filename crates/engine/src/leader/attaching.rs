@@ -3,7 +3,7 @@
 use atomix_protocol::access::Denial;
 use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, EndReason, OpenSession, Opened};
 use atomix_protocol::session::{Close, Open, SessionEntry};
-use atomix_protocol::{ClientId, Index, LinkId, SessionId, SessionKey};
+use atomix_protocol::{ClientId, EntryNumber, LinkId, SessionId, SessionKey};
 use atomix_raft::Refused;
 use atomix_session::table::SessionInfo;
 
@@ -107,14 +107,14 @@ impl Leader {
         self.bind(node, state, id, session, &info);
         let timeout_ms = millis(self.grant_timeout(node, id, session, &info));
         node.respond(id, ClientResponse::Opened(Opened { attempt, session, timeout_ms }));
-        self.resume_events(node, state, session, Index::ZERO);
+        self.resume_events(node, state, session, EntryNumber::ZERO);
     }
 
     /// Attaches a connection to an existing session, and resumes the delivery of the session's events.
     pub(crate) fn attach(&mut self, node: &mut Node, state: HasState, id: LinkId, attach: &Attach) {
         let session = attach.session;
         // A session's ID is the number of the entry that opened it.
-        if node.table.get(state).applied_number() < Index(session.0) {
+        if node.table.get(state).applied_number() < EntryNumber(session.0) {
             // A newer leader, which this server hasn't heard of yet, opened the session. Redirect the client
             // rather than wrongly report that its session ended.
             return node.respond(id, ClientResponse::NotLeader { leader: None, term: self.term });

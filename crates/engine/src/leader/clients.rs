@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use atomix_protocol::introduction::{Description, QueryCount};
 use atomix_protocol::overview::ClientInfo;
-use atomix_protocol::{Index, LinkId, LocalTime, SessionId};
+use atomix_protocol::{EntryNumber, Index, LinkId, LocalTime, SessionId};
 use atomix_raft::Refused;
 
 use super::Leader;
@@ -99,9 +99,9 @@ impl Leader {
         Some(node.links.client(self.link_of(session)?)?.traffic)
     }
 
-    /// Returns the index of the oldest event that the session hasn't acknowledged, among the events that
-    /// writers wait for (E6).
-    pub(crate) fn owed_event(&self, node: &Node, state: HasState, session: SessionId) -> Option<Index> {
+    /// Returns the entry number of the oldest event that the session hasn't acknowledged, among the events
+    /// that writers wait for (E6).
+    pub(crate) fn owed_event(&self, node: &Node, state: HasState, session: SessionId) -> Option<EntryNumber> {
         self.deliveries.first_atomic(node.table.get(state), session)
     }
 

@@ -3,7 +3,7 @@
 use atomix_protocol::client::{ClientResponse, NotLogged};
 use atomix_protocol::envelope::Envelope;
 use atomix_protocol::session::{CommandHeader, SessionEntry};
-use atomix_protocol::{Index, LinkId, Sequence, SessionId, tags};
+use atomix_protocol::{EntryNumber, LinkId, Sequence, SessionId, tags};
 use atomix_raft::{Refused, Role};
 use atomix_session::KindLevel;
 use atomix_session::table::{Effect, Lookup};
@@ -179,7 +179,7 @@ impl Leader {
     }
 
     /// Updates the statistics for a retry that gets the stored response of the entry with this number.
-    fn count_retry(&self, node: &mut Node, state: HasState, number: Index) {
+    fn count_retry(&self, node: &mut Node, state: HasState, number: EntryNumber) {
         let index = node.table.get(state).index_of(number);
         let stats = &mut node.stats;
         stats.answered_from_table += 1;

@@ -10,7 +10,7 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use atomix_protocol::digest::{DigestKey, DigestReport, Part};
-use atomix_protocol::{Index, LinkId, LocalTime, ResourceId, ServerId};
+use atomix_protocol::{EntryNumber, Index, LinkId, LocalTime, ResourceId, ServerId};
 
 use crate::copies::digests::{DigestMap, bound};
 use crate::node::differences::Split;
@@ -56,7 +56,7 @@ struct FollowerDigests {
 pub(crate) struct LeaderView<'a> {
     pub(crate) server: ServerId,
     pub(crate) program: u64,
-    pub(crate) applied: Index,
+    pub(crate) applied: EntryNumber,
     pub(crate) hashes: &'a DigestMap,
     pub(crate) voters: &'a [ServerId],
 }
@@ -189,7 +189,7 @@ impl DivergenceDetector {
         &mut self,
         hashes: &DigestMap,
         program: u64,
-        applied: Index,
+        applied: EntryNumber,
     ) -> Vec<(ServerId, DigestKey)> {
         let mut differences = Vec::new();
         for (server, follower) in self.others.iter_mut().filter(|(_, follower)| follower.program != program) {
@@ -223,7 +223,7 @@ impl DivergenceDetector {
 }
 
 impl FollowerDigests {
-    fn compare(&mut self, own: &DigestMap, applied: Index) {
+    fn compare(&mut self, own: &DigestMap, applied: EntryNumber) {
         let FollowerDigests { digests, new, differ, .. } = self;
         new.retain(|key| match (own.get(key), digests.get(key)) {
             (Some(ours), Some(theirs)) => {
@@ -247,7 +247,7 @@ mod tests {
     const VOTERS: [ServerId; 3] = [ServerId(1), ServerId(2), ServerId(3)];
 
     fn key(index: u64) -> DigestKey {
-        DigestKey { index: Index(index), resource: ResourceId(2), part: Part::State }
+        DigestKey { index: EntryNumber(index), resource: ResourceId(2), part: Part::State }
     }
 
     fn own() -> DigestMap {
@@ -271,7 +271,7 @@ mod tests {
     }
 
     fn view(hashes: &DigestMap) -> LeaderView<'_> {
-        LeaderView { server: VOTERS[0], program: PROGRAM, applied: Index(6), hashes, voters: &VOTERS }
+        LeaderView { server: VOTERS[0], program: PROGRAM, applied: EntryNumber(6), hashes, voters: &VOTERS }
     }
 
     /// Server 1 leads, and has the hash 1. Returns the sides, and whether the resource stops.
@@ -328,7 +328,7 @@ mod tests {
     #[test]
     fn m6_hashes_from_before_a_stop_do_not_stop_the_resource_again() {
         let mut detector = hear([Some(8), Some(9)]);
-        assert!(detector.judge(LocalTime::ZERO, &view(&own()), &|key| key.index > Index(6)).is_empty());
+        assert!(detector.judge(LocalTime::ZERO, &view(&own()), &|key| key.index > EntryNumber(6)).is_empty());
         assert!(!detector.is_undecided());
     }
 
@@ -339,7 +339,7 @@ mod tests {
         let mut detector = DivergenceDetector::default();
         let mut hear = |digests| {
             detector.hear(VOTERS[1], LinkId(2), DigestReport { program: 8, digests, ..report(8, 0) });
-            detector.compare_releases(&own, PROGRAM, Index(8))
+            detector.compare_releases(&own, PROGRAM, EntryNumber(8))
         };
         assert_eq!(hear(vec![(key(5), 9), (effects(6), 1)]), [], "a state may have a new field");
         assert_eq!(hear(vec![(effects(7), 9)]), [(VOTERS[1], effects(7))]);

@@ -9,7 +9,7 @@
 use atomix_protocol::client::{ClientResponse, NotLogged, ReplyHeader, ReplyOutcome};
 use atomix_protocol::oversize::ReplyTooLarge;
 use atomix_protocol::session::{Overflow, SessionEntry};
-use atomix_protocol::{Index, Sequence, SessionId};
+use atomix_protocol::{EntryNumber, Sequence, SessionId};
 use atomix_raft::Refused;
 use atomix_session::table::Table;
 use bytes::Bytes;
@@ -47,7 +47,7 @@ impl Leader {
     /// Returns the response and queries that are waiting for the events at `index` to be acknowledged, so
     /// that the caller can add to them. Returns `None` if all live sessions have already acknowledged those
     /// events (E6).
-    pub(crate) fn hold(&mut self, table: &Table, index: Index) -> Option<&mut Waiters> {
+    pub(crate) fn hold(&mut self, table: &Table, index: EntryNumber) -> Option<&mut Waiters> {
         self.held.hold(index, self.deliveries.holding(table, index))
     }
 
@@ -61,7 +61,7 @@ impl Leader {
         body: Bytes,
     ) {
         // Zero means that no event precedes the response, so there is no need to look for any.
-        if header.event_index > Index::ZERO {
+        if header.event_index > EntryNumber::ZERO {
             self.push_events(node, state, session, header.event_index);
         }
         let Some(attachment) = self.attachments.get_mut(&session) else { return };
@@ -86,7 +86,7 @@ impl Leader {
 
     /// Releases the responses and queries that were waiting only for `session` to acknowledge the events up
     /// to `through`.
-    fn release(&mut self, node: &mut Node, state: HasState, session: SessionId, through: Index) {
+    fn release(&mut self, node: &mut Node, state: HasState, session: SessionId, through: EntryNumber) {
         for held in self.held.release(session, through) {
             if let Some((session, header, body)) = held.reply {
                 self.reply(node, state, session, header, body);
@@ -102,7 +102,7 @@ impl Leader {
 
     /// Sends a session all of its events up to `at_least`, and as many later ones as the limits on events in
     /// flight allow.
-    fn push_events(&mut self, node: &mut Node, state: HasState, session: SessionId, at_least: Index) {
+    fn push_events(&mut self, node: &mut Node, state: HasState, session: SessionId, at_least: EntryNumber) {
         let Some(id) = self.link_of(session) else { return };
         for parcel in self.deliveries.send(node.table.get(state), session, at_least) {
             self.event_bytes += parcel.bodies.len();
@@ -120,7 +120,7 @@ impl Leader {
             if let Some(attachment) = self.attachments.get_mut(&session) {
                 attachment.has_unsent = false;
             }
-            self.push_events(node, state, session, Index::ZERO);
+            self.push_events(node, state, session, EntryNumber::ZERO);
             if self.event_bytes >= node.options.event_bytes_per_iteration {
                 break;
             }
@@ -152,7 +152,7 @@ impl Leader {
         node: &mut Node,
         state: HasState,
         session: SessionId,
-        last_event: Index,
+        last_event: EntryNumber,
     ) {
         self.deliveries.attached(node.table.get(state), session, last_event);
         let acknowledged = self.deliveries.last_acknowledged(session);
@@ -165,7 +165,7 @@ impl Leader {
         &mut self,
         node: &mut Node,
         session: SessionId,
-        event: Index,
+        event: EntryNumber,
         lowest_unanswered: Option<Sequence>,
     ) {
         let Some(state) = node.has_state() else {
@@ -184,7 +184,7 @@ impl Leader {
         &mut self,
         node: &Node,
         session: SessionId,
-        event: Index,
+        event: EntryNumber,
         lowest_unanswered: Option<Sequence>,
     ) {
         let noted = self.acknowledgements.entry(session).or_default();
@@ -192,7 +192,7 @@ impl Leader {
         let attachment =
             self.attachments.get_mut(&session).filter(|_| !self.housekeeping.giving_up.contains(&session));
         if attachment.and_then(|attachment| attachment.owed.take_if(|owed| *owed <= event)).is_some() {
-            self.liveness.await_events(node.now, session, None, Index::ZERO);
+            self.liveness.await_events(node.now, session, None, EntryNumber::ZERO);
         }
     }
 
@@ -206,10 +206,10 @@ impl Leader {
         }
     }
 
-    fn on_acknowledged(&mut self, node: &mut Node, state: HasState, session: SessionId, event: Index) {
+    fn on_acknowledged(&mut self, node: &mut Node, state: HasState, session: SessionId, event: EntryNumber) {
         self.release(node, state, session, event);
         self.await_events(node, state, session);
-        self.push_events(node, state, session, Index::ZERO);
+        self.push_events(node, state, session, EntryNumber::ZERO);
     }
 
     /// Tells the liveness tracker which confirmed events a session must acknowledge before its keep-alives
@@ -245,7 +245,7 @@ impl Leader {
         // One entry can produce hundreds of megabytes of events across all watchers. Spread them over several
         // event loop iterations so that they don't delay heartbeats.
         if self.event_bytes < node.options.event_bytes_per_iteration {
-            self.push_events(node, state, session, Index::ZERO);
+            self.push_events(node, state, session, EntryNumber::ZERO);
         } else if let Some(attachment) = self.attachments.get_mut(&session) {
             self.has_unsent_atomic |= atomic;
             if !core::mem::replace(&mut attachment.has_unsent, true) {
@@ -282,7 +282,7 @@ impl Leader {
         {
             readers::dismiss(node, state, id, session);
         }
-        self.release(node, state, session, Index(u64::MAX));
+        self.release(node, state, session, EntryNumber(u64::MAX));
     }
 
     /// Discards the records of a session that ended, and stops writers from waiting for its acknowledgments.
@@ -292,7 +292,7 @@ impl Leader {
         self.deliveries.ended(session);
         self.housekeeping.overflowing.remove(&session);
         self.housekeeping.giving_up.remove(&session);
-        self.release(node, state, session, Index(u64::MAX));
+        self.release(node, state, session, EntryNumber(u64::MAX));
     }
 
     /// Proposes `Overflow` entries to abandon the sessions whose outboxes are full. Each entry takes effect

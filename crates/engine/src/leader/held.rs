@@ -5,16 +5,16 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use atomix_protocol::client::ReplyHeader;
-use atomix_protocol::{Index, SessionId};
+use atomix_protocol::{EntryNumber, SessionId};
 use bytes::Bytes;
 
-/// The held responses and queries, grouped by the log index of the events that they are waiting for.
+/// The held responses and queries, grouped by the entry number of the events that they are waiting for.
 #[derive(Debug, Default)]
 pub(crate) struct HeldReplies {
-    by_index: BTreeMap<Index, Waiters>,
-    /// The indexes that each session still has to acknowledge. Invariant: each index is in `by_index`, and
-    /// adds one to `waits_for` there.
-    by_session: BTreeMap<SessionId, BTreeSet<Index>>,
+    by_index: BTreeMap<EntryNumber, Waiters>,
+    /// The entry numbers that each session still has to acknowledge. Invariant: each entry number is in
+    /// `by_index`, and adds one to `waits_for` there.
+    by_session: BTreeMap<SessionId, BTreeSet<EntryNumber>>,
 }
 
 /// The response and queries that are waiting for the events of one log entry to be acknowledged.
@@ -33,7 +33,7 @@ impl HeldReplies {
     /// `None` if there is nothing to wait for.
     pub(crate) fn hold(
         &mut self,
-        index: Index,
+        index: EntryNumber,
         sessions: impl Iterator<Item = SessionId>,
     ) -> Option<&mut Waiters> {
         match self.by_index.entry(index) {
@@ -58,7 +58,7 @@ impl HeldReplies {
 
     /// Records that a session acknowledged all events up to `through`. Removes and returns the waiters that
     /// no longer wait for any session.
-    pub(crate) fn release(&mut self, session: SessionId, through: Index) -> Vec<Waiters> {
+    pub(crate) fn release(&mut self, session: SessionId, through: EntryNumber) -> Vec<Waiters> {
         let Some(indexes) = self.by_session.get_mut(&session) else {
             return Vec::new();
         };

@@ -35,7 +35,7 @@ use std::sync::Arc;
 
 use atomix_protocol::session::SessionEntry;
 use atomix_protocol::{
-    ClientId, Index, LinkId, LocalTime, ResourceId, Sequence, SessionId, SessionKey, Term,
+    ClientId, EntryNumber, Index, LinkId, LocalTime, ResourceId, Sequence, SessionId, SessionKey, Term,
 };
 use atomix_raft::Refused;
 use atomix_session::deliveries::Deliveries;
@@ -73,7 +73,7 @@ pub(crate) struct Leader {
     payloads: PayloadArena,
     /// The acknowledgments that arrived during the running call: each session's last acknowledged event, and
     /// the lowest sequence number for which it still needs a response.
-    acknowledgements: BTreeMap<SessionId, (Index, Option<Sequence>)>,
+    acknowledgements: BTreeMap<SessionId, (EntryNumber, Option<Sequence>)>,
     /// Tracks the last time that the leader heard from each session.
     liveness: Liveness,
     /// The round that is scheduled for keep-alives that can't wait for the next heartbeat.
@@ -106,9 +106,9 @@ struct Housekeeping {
     overflowing: BTreeSet<SessionId>,
     /// The sessions whose `Overflow` entry is in the log but hasn't been applied yet.
     giving_up: BTreeSet<SessionId>,
-    /// The panics for which this leader proposed a `Stop` entry. Each includes the index of the panic,
+    /// The panics for which this leader proposed a `Stop` entry. Each includes the entry number of the panic,
     /// because a resource that was resumed can panic again.
-    stops: BTreeSet<(ResourceId, Option<Index>)>,
+    stops: BTreeSet<(ResourceId, Option<EntryNumber>)>,
     undescribed: clients::Undescribed,
     /// The index of the unapplied `Acknowledge` entry. There is at most one at a time.
     fold: Option<Index>,
@@ -154,10 +154,10 @@ struct Attachment {
     confined: BTreeSet<Sequence>,
     /// The commands that are waiting to be logged.
     queue: CommandQueue,
-    /// The index of the session's last event, if writers are waiting for the session to acknowledge any
-    /// events. Once the client acknowledges this index, its keep-alives count again, even during a state
-    /// machine call.
-    owed: Option<Index>,
+    /// The entry number of the session's last event, if writers are waiting for the session to acknowledge
+    /// any events. Once the client acknowledges this entry number, its keep-alives count again, even during a
+    /// state machine call.
+    owed: Option<EntryNumber>,
     /// Whether the session is in [`Leader::unsent`].
     has_unsent: bool,
     /// The version of the last invitation sent on the session's connection, or zero if none was sent.

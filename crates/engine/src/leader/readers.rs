@@ -18,7 +18,7 @@ use std::collections::{BTreeSet, VecDeque};
 use atomix_protocol::access::ANONYMOUS;
 use atomix_protocol::client::{ClientResponse, EndReason};
 use atomix_protocol::session::{Overflow, SessionEntry};
-use atomix_protocol::{Index, LinkId, LocalTime, SessionId};
+use atomix_protocol::{EntryNumber, LinkId, LocalTime, SessionId};
 use atomix_raft::Refused;
 use atomix_session::Scope;
 use atomix_session::table::{SessionInfo, Table};
@@ -29,20 +29,20 @@ use crate::admission::access;
 use crate::node::Node;
 use crate::node::lending::HasState;
 
-/// The log indexes of the events that writers may be waiting for, oldest first, each with the time when the
+/// The entry numbers of the events that writers may be waiting for, oldest first, each with the time when the
 /// wait started. The times come from the clock for session timeouts, which excludes stalls of this process.
 #[derive(Debug, Default)]
-pub(super) struct AwaitedEvents(VecDeque<(LocalTime, Index)>);
+pub(super) struct AwaitedEvents(VecDeque<(LocalTime, EntryNumber)>);
 
 impl AwaitedEvents {
     /// Collects the events that sessions still have to acknowledge when a new leader takes over. Each event
     /// gets a full timeout from `now`.
     pub(super) fn inherited(table: &Table, now: LocalTime) -> Self {
         let owed = |session| {
-            let first = table.first_atomic(session, Index::ZERO);
+            let first = table.first_atomic(session, EntryNumber::ZERO);
             core::iter::successors(first, move |index| table.first_atomic(session, *index))
         };
-        let indexes: BTreeSet<Index> = table.withheld().flat_map(owed).collect();
+        let indexes: BTreeSet<EntryNumber> = table.withheld().flat_map(owed).collect();
         AwaitedEvents(indexes.into_iter().map(|index| (now, index)).collect())
     }
 }
@@ -184,7 +184,7 @@ impl Leader {
     }
 
     /// Returns whether the session has an event at `index` from a resource that its client can't modify.
-    fn owes_as_reader(&self, node: &Node, state: HasState, session: SessionId, index: Index) -> bool {
+    fn owes_as_reader(&self, node: &Node, state: HasState, session: SessionId, index: EntryNumber) -> bool {
         // If the client hasn't attached in this term, use the name under which the session was opened.
         let attached = self.attachments.get(&session).and_then(|attachment| attachment.client.as_deref());
         let principal = node

@@ -8,7 +8,7 @@ use atomix_protocol::client::ClientRequest;
 use atomix_protocol::codec::Frame;
 use atomix_protocol::feature::{Feature, is_feature, is_record};
 use atomix_protocol::skip::{self, Skip};
-use atomix_protocol::{Index, LinkId};
+use atomix_protocol::{EntryNumber, LinkId};
 use atomix_raft::Refused;
 use atomix_session::KindLevel;
 
@@ -24,7 +24,7 @@ use crate::reports::audit;
 ///
 /// A cluster is new until it enables a resource type, because it can't issue IDs or tokens before then. If a
 /// leader fails before that, its successor therefore logs the skip.
-pub(super) fn first_number(node: &Node, state: HasState, raised: &[KindLevel]) -> Option<Index> {
+pub(super) fn first_number(node: &Node, state: HasState, raised: &[KindLevel]) -> Option<EntryNumber> {
     let is_new = node.table.get(state).levels().iter().all(|(name, _)| is_feature(name) || is_record(name));
     let can_skip = is_enabled(node, state) || raised.iter().any(|level| level.kind == Feature::Skips.name());
     let (number, read_at) = node.options.clock_number.filter(|_| is_new && can_skip)?;
@@ -37,7 +37,13 @@ fn is_enabled(node: &Node, state: HasState) -> bool {
 
 impl Leader {
     /// Handles an operator's request to give all later entries numbers above `past`.
-    pub(crate) fn on_skip_request(&mut self, node: &mut Node, state: HasState, link: LinkId, past: Index) {
+    pub(crate) fn on_skip_request(
+        &mut self,
+        node: &mut Node,
+        state: HasState,
+        link: LinkId,
+        past: EntryNumber,
+    ) {
         let is_possible = is_enabled(node, state) && past <= skip::HIGHEST;
         if is_possible && past > node.table.get(state).applied_number() {
             if self.skip_past(node, state, past).is_err() {
@@ -46,14 +52,22 @@ impl Leader {
             }
             audit::report(node, link, "skip", format!("past the number {past}"), "begun".into());
         }
-        node.send(link, &Frame::Request(ClientRequest::Skip(if is_possible { past } else { Index::ZERO })));
+        node.send(
+            link,
+            &Frame::Request(ClientRequest::Skip(if is_possible { past } else { EntryNumber::ZERO })),
+        );
     }
 
     /// Proposes an entry after which all numbers are above `past`, unless they will be anyway.
-    pub(super) fn skip_past(&mut self, node: &mut Node, state: HasState, past: Index) -> Result<(), Refused> {
+    pub(super) fn skip_past(
+        &mut self,
+        node: &mut Node,
+        state: HasState,
+        past: EntryNumber,
+    ) -> Result<(), Refused> {
         let after = node.raft.as_ref().ok_or(Refused::NotLeader { leader: None })?.last().index.next();
         if past > node.table.get(state).number_of(after) {
-            let skip = Skip { after, ahead: past.since(after) };
+            let skip = Skip { after, ahead: past.0 - after.0 };
             self.housekeeping.last_skip = node.propose_level(skip.name(), 1)?;
         }
         Ok(())

@@ -3,7 +3,7 @@
 //! While the state is lent, the engine relies on an *outline*, which is a small summary that was taken just
 //! before the call.
 
-use atomix_protocol::{ClusterTime, Index};
+use atomix_protocol::{ClusterTime, EntryNumber, Index};
 use atomix_session::table::Table;
 use atomix_session::{Access, Sizes, StandIn, StateMachine};
 
@@ -46,14 +46,14 @@ pub(crate) struct LentState {
 #[derive(Default)]
 pub(crate) struct Outline {
     applied: (Index, ClusterTime),
-    applied_number: Index,
+    applied_number: EntryNumber,
     sessions: usize,
     state_bytes: Option<u64>,
     state_memory: Option<u64>,
     has_rules: bool,
     /// The version of the ACL rules that were copied into `stand_in` for use during a call, or `None` if no
     /// copy has been requested yet.
-    rules_version: Option<Index>,
+    rules_version: Option<EntryNumber>,
     pub(crate) stand_in: Option<Box<dyn StandIn>>,
 }
 
@@ -78,7 +78,7 @@ impl Node {
         outline.state_bytes = machine.sizes().map(Sizes::state_bytes);
         outline.state_memory = machine.sizes().map(|sizes| sizes.state_memory(outline.applied.1));
         let rules = machine.access();
-        let version = Some(rules.map_or(Index::ZERO, Access::version));
+        let version = Some(rules.map_or(EntryNumber::ZERO, Access::version));
         if outline.rules_version != version {
             outline.rules_version = version;
             outline.has_rules = rules.is_some_and(Access::has_rules);
@@ -99,7 +99,7 @@ impl Node {
     }
 
     /// See [`Table::applied_number`].
-    pub(crate) fn applied_number(&self) -> Index {
+    pub(crate) fn applied_number(&self) -> EntryNumber {
         self.table.0.as_deref().map_or(self.outline.applied_number, Table::applied_number)
     }
 

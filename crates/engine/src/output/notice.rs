@@ -4,7 +4,7 @@ use atomix_protocol::access::Denial;
 use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::overview::ClientInfo;
 use atomix_protocol::slow_call::SlowCall;
-use atomix_protocol::{Address, ClusterId, Index, LinkId, ServerId, SessionId, Term};
+use atomix_protocol::{Address, ClusterId, EntryNumber, Index, LinkId, ServerId, SessionId, Term};
 use atomix_raft::Role;
 
 use crate::autopilot::departure::KeptVote;
@@ -194,7 +194,7 @@ pub enum Notice {
         /// The path of the resource.
         path: String,
         /// The first entry at which the copies differed.
-        index: Index,
+        index: EntryNumber,
         /// Which servers agree with each other.
         split: Split,
         /// Whether the leader is stopping the resource.
@@ -215,7 +215,7 @@ pub enum Notice {
         /// The path of the resource.
         path: String,
         /// The index of the entry.
-        index: Index,
+        index: EntryNumber,
         /// The follower.
         follower: ServerId,
     },

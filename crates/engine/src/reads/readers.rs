@@ -7,7 +7,7 @@
 use core::time::Duration;
 
 use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, EndReason};
-use atomix_protocol::{Index, LinkId};
+use atomix_protocol::{EntryNumber, Index, LinkId};
 
 use super::Reads;
 use crate::admission::sessions;
@@ -98,7 +98,7 @@ pub(crate) fn attach_to_read(node: &mut Node, id: LinkId, attach: Attach) {
     }
     let session = attach.session;
     let seen = node.links.client(id).and_then(|client| client.seen).unwrap_or_default();
-    let is_applied = node.applied_number() >= seen.index.max(Index(session.0));
+    let is_applied = node.applied_number() >= seen.index.max(EntryNumber(session.0));
     let Some(state) = node.has_state().filter(|_| is_applied) else {
         // A parked request is retried here repeatedly, and must keep its original deadline.
         if node.links.link(id).is_some_and(|link| !link.has_deadline()) {

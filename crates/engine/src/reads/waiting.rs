@@ -11,7 +11,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 
 use atomix_protocol::client::QueryHeader;
-use atomix_protocol::{Index, LinkId, LocalTime, SessionId};
+use atomix_protocol::{EntryNumber, Index, LinkId, LocalTime, SessionId};
 use bytes::Bytes;
 
 /// The memory that a waiting read uses in addition to its query.
@@ -74,7 +74,7 @@ pub(super) struct WaitingReads {
     pub(super) by_index: BTreeMap<Index, Vec<WaitingRead>>,
     /// Reads that have reached their log index, and are waiting for the entry with the highest number that
     /// their client has seen.
-    by_number: BTreeMap<Index, Vec<WaitingRead>>,
+    by_number: BTreeMap<EntryNumber, Vec<WaitingRead>>,
     /// Reads that are waiting for one of their session's commands to be applied.
     pub(super) by_sequence: Vec<WaitingRead>,
     /// Reads that are waiting for a time entry (Q5).
@@ -112,7 +112,7 @@ impl WaitingReads {
 
     /// Marks reads as ready, given the log index and the number of the last applied entry. If a client made
     /// up a number that is never reached, its read simply times out.
-    pub(super) fn take_reached(&mut self, applied: Index, number: Index) {
+    pub(super) fn take_reached(&mut self, applied: Index, number: EntryNumber) {
         while let Some(first) = self.by_index.first_entry().filter(|first| *first.key() <= applied) {
             for waiting in first.remove() {
                 self.by_number.entry(waiting.read.header.after_index).or_default().push(waiting);
@@ -211,7 +211,7 @@ mod tests {
     use super::*;
 
     fn begin(reads: &mut WaitingReads, link: u64, deadline: LocalTime) -> WaitingRead {
-        let (after_index, after_sequence) = (Index::ZERO, Sequence::ZERO);
+        let (after_index, after_sequence) = (EntryNumber::ZERO, Sequence::ZERO);
         let header = QueryHeader { ticket: 1, consistency: Consistency::Causal, after_index, after_sequence };
         let read = Read { link: LinkId(link), session: SessionId(1), header, query: Bytes::new() };
         reads.begin(read, deadline, false)
@@ -223,7 +223,7 @@ mod tests {
             |reads, read| reads.open.push(read),
             |reads, read| reads.rounds.entry(9).or_default().reads.push(read),
             |reads, read| reads.by_index.entry(Index(u64::MAX)).or_default().push(read),
-            |reads, read| reads.by_number.entry(Index(u64::MAX)).or_default().push(read),
+            |reads, read| reads.by_number.entry(EntryNumber(u64::MAX)).or_default().push(read),
             |reads, read| reads.by_sequence.push(read),
             |reads, read| reads.by_time.push(read),
             |reads, read| _ = reads.held.insert(read.number, read),

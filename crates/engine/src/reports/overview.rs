@@ -13,7 +13,7 @@ use atomix_protocol::overview::{
     Selection, SessionSummary,
 };
 use atomix_protocol::server_message::ServerMessage;
-use atomix_protocol::{ClusterTime, Index, LinkId, SessionId};
+use atomix_protocol::{ClusterTime, EntryNumber, LinkId, SessionId};
 use atomix_session::{Action, Participation, ResourceParticipants, Since};
 use bytes::Bytes;
 
@@ -113,7 +113,7 @@ impl Viewer<'_> {
         let info = self.node.table.get(state).session(session)?;
         let mut summary = SessionSummary::default();
         summary.client = self.visible_client(state, session)?;
-        summary.age = self.node.table.get(state).elapsed(Index(session.0), self.now);
+        summary.age = self.node.table.get(state).elapsed(EntryNumber(session.0), self.now);
         summary.timeout = info.timeout;
         summary.commands = info.last_sequence.0;
         summary.is_ending = info.given_up;
@@ -240,7 +240,9 @@ impl Viewer<'_> {
         row.token = entry.token;
         row.is_revoked = entry.is_revoked;
         row.duration = match entry.since {
-            Some(Since::Entry(index)) => self.node.table.get(state).elapsed(index, self.now),
+            Some(Since::Entry(index)) => {
+                self.node.table.get(state).elapsed(EntryNumber::from_application(index), self.now)
+            }
             Some(Since::Time(time)) => Elapsed::known(self.now - time),
             _ => Elapsed::default(),
         };

@@ -110,9 +110,9 @@ impl Snapshots {
             audit::report(node, link, "backup", "/".into(), "begun".into());
         }
         match asked {
-            BackupRequest::Begin(position) => {
+            BackupRequest::Begin(number) => {
                 // If this server has yet to apply a skip, the index is too high. The client then asks again.
-                let index = node.table.get(state).index_for(position);
+                let index = node.table.get(state).index_of(number);
                 let in_memory = self.backups.in_memory.as_ref().map(|(meta, ..)| meta);
                 let repair = &node.disk.repair;
                 let on_disk = self.newest.iter().filter(|_| !repair.distrusts_snapshot());

@@ -13,7 +13,7 @@ use atomix_protocol::handshake::{Hello, RefusalReason};
 
 use atomix_protocol::question::{Delivered, FindKind, List};
 use atomix_protocol::relay::Destination;
-use atomix_protocol::{ClientId, DecodeError, Index, InstanceId};
+use atomix_protocol::{ClientId, DecodeError, EntryNumber, InstanceId};
 use atomix_resource::Resource;
 use atomix_resource::permissions::op::{Add as AddRules, AddToken, RemoveToken};
 use atomix_resource::permissions::{PATH, Permissions};
@@ -117,7 +117,8 @@ fn a1_every_kind_of_command_and_query_needs_a_right_at_its_path() {
     }
     let list = |under: &str| List { under: under.into(), after: String::new() }.encode();
     assert_eq!(world.query(team, list("/"), Consistency::Linearizable), FORBIDDEN);
-    for body in [list("/a"), Envelope::Exists("/a/b".into()).encode(), Delivered { index: Index(1) }.encode()]
+    for body in
+        [list("/a"), Envelope::Exists("/a/b".into()).encode(), Delivered { index: EntryNumber(1) }.encode()]
     {
         world.query(team, body, Consistency::Linearizable).expect("allowed");
     }
@@ -220,7 +221,7 @@ fn a1_the_key_of_a_named_session_serves_only_its_owner_and_managers() {
         let session = world.session(opener);
         let key = world.engine(leader).table().session(session).expect("open").key;
         let attach =
-            ClientRequest::Attach(Attach { session, key, last_event: Index::ZERO, read_only: false });
+            ClientRequest::Attach(Attach { session, key, last_event: EntryNumber::ZERO, read_only: false });
         let frames = [Frame::Hello(client(None)), Frame::Request(attach)];
         world.servers[leader].notices.clear();
         let (_, heard) = world.exchange(name.map(certificate).as_deref(), &frames);

@@ -8,7 +8,7 @@ use atomix_protocol::client::{
     QueryHeader, ReplyOutcome,
 };
 use atomix_protocol::session::SessionEntry;
-use atomix_protocol::{Index, LinkId, Sequence, SessionId, SessionKey};
+use atomix_protocol::{EntryNumber, LinkId, Sequence, SessionId, SessionKey};
 use bytes::Bytes;
 
 use crate::support::single_server::{
@@ -16,13 +16,13 @@ use crate::support::single_server::{
 };
 
 fn attach(session: SessionId) -> Attach {
-    Attach { session, key: KEY, last_event: Index::ZERO, read_only: false }
+    Attach { session, key: KEY, last_event: EntryNumber::ZERO, read_only: false }
 }
 
 fn query(ticket: u64, consistency: Consistency, after_sequence: u64) -> ClientRequest {
     let after_sequence = Sequence(after_sequence);
     ClientRequest::Query(
-        QueryHeader { ticket, consistency, after_index: Index::ZERO, after_sequence },
+        QueryHeader { ticket, consistency, after_index: EntryNumber::ZERO, after_sequence },
         Bytes::new(),
     )
 }
@@ -276,7 +276,7 @@ fn q1_a_read_waits_for_its_sequence_and_not_for_ever() {
 fn q1_a_read_waits_for_its_index() {
     for consistency in [Consistency::Linearizable, Consistency::Causal] {
         let (mut rig, link, session) = leader();
-        let after_index = rig.engine.status(rig.now).applied_index.next();
+        let after_index = rig.engine.table().applied_number().next();
         let header = QueryHeader { ticket: 1, consistency, after_index, after_sequence: Sequence::ZERO };
         rig.ask(link, ClientRequest::Query(header, Bytes::new()));
         rig.wait(Duration::from_millis(200));

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use atomix_engine::{Input, Notice, Options};
 use atomix_protocol::MemberKind::{Reserve, Voter};
+use atomix_protocol::client::ManageAction;
 
 use crate::support::world::World;
 
@@ -42,6 +43,13 @@ fn o1_each_member_warns_once_of_a_lost_majority_and_reports_the_end() {
         let survivor = *voters.iter().find(|voter| Some(**voter) != world.leader()).expect("a follower");
         let victims: Vec<usize> = voters.into_iter().filter(|voter| *voter != survivor).collect();
         for round in 0..2 {
+            // A reserve that is still connected to a deposed leader notices the outage much later.
+            if world.leader() == Some(survivor) {
+                let desk = world.desk(survivor);
+                world.ordered(desk, 1, ManageAction::Transfer(None));
+                world.until("another leader", |world| world.leader().is_some_and(|next| next != survivor));
+                world.run(10 * SECOND);
+            }
             victims.iter().for_each(|victim| world.crash(*victim));
             let others = world.running();
             world.until("warnings", |world| others.iter().all(|it| reports(world, *it).0 > round));

@@ -9,7 +9,7 @@ use atomix_protocol::peer::{AppendEntries, PeerMessage};
 use atomix_protocol::question::Delivered;
 use atomix_protocol::session::{Acknowledged, CommandHeader, Open, SessionEntry};
 use atomix_protocol::{
-    ClientId, ClusterTime, Entry, EntryId, EntryKind, Index, Round, Sequence, SessionId, Term,
+    ClientId, ClusterTime, Entry, EntryId, EntryKind, EntryNumber, Index, Round, Sequence, SessionId, Term,
 };
 use bytes::Bytes;
 
@@ -33,7 +33,7 @@ fn q2_an_answer_names_the_last_event() {
     let mut rig = ClientRig::new(|_| ());
     let user = rig.watcher();
     let event = rig.command(user, 2, "tell a");
-    let after_index = Index::ZERO;
+    let after_index = EntryNumber::ZERO;
     let after_sequence = Sequence::ZERO;
     let header = QueryHeader { ticket: 1, consistency: Consistency::Causal, after_index, after_sequence };
     rig.ask(user.link, ClientRequest::Query(header, Bytes::new()));
@@ -175,13 +175,13 @@ fn e2_a_follower_trims_what_the_log_says_and_tells_nobody() {
         session,
         sequence: Sequence(sequence),
         lowest_unanswered: Sequence(1),
-        acknowledged_event: Index(event),
+        acknowledged_event: EntryNumber(event),
     };
     let command =
         |sequence, event, body: &'static str| SessionEntry::Command(header(sequence, event), body.into());
     let open =
         Open { client: ClientId(1), attempt: 1, key: KEY, principal: String::new(), timeout_ms: 1_000 };
-    let acknowledged = Acknowledged { session, event: Index(4), lowest_unanswered: Sequence(1) };
+    let acknowledged = Acknowledged { session, event: EntryNumber(4), lowest_unanswered: Sequence(1) };
     let entries = [
         SessionEntry::Open(open),
         command(1, 0, "watch"),
@@ -209,7 +209,7 @@ fn e2_a_follower_trims_what_the_log_says_and_tells_nobody() {
     rig.hear(leader, &Frame::Peer(PeerMessage::AppendEntries(append)));
     rig.write();
     let outbox: Vec<u64> =
-        rig.engine.table().events(session, Index::ZERO).map(|(index, _)| index.0).collect();
+        rig.engine.table().events(session, EntryNumber::ZERO).map(|(index, _)| index.0).collect();
     assert_eq!(outbox, [5]);
     assert_eq!((rig.engine.stats().events_sent, rig.engine.stats().acknowledge_entries), (0, 0));
 }
@@ -332,11 +332,11 @@ fn e6_a_reply_waits_for_all_that_were_told() {
 
 /// Asks whether the events of an index have arrived.
 fn ask_delivered(rig: &mut ClientRig, user: User, event: u64) {
-    let after_index = Index::ZERO;
+    let after_index = EntryNumber::ZERO;
     let after_sequence = Sequence::ZERO;
     let header =
         QueryHeader { ticket: event, consistency: Consistency::Linearizable, after_index, after_sequence };
-    rig.ask(user.link, ClientRequest::Query(header, Delivered { index: Index(event) }.encode()));
+    rig.ask(user.link, ClientRequest::Query(header, Delivered { index: EntryNumber(event) }.encode()));
 }
 
 /// Indexes whose events have arrived, as far as a client knows.
@@ -513,7 +513,9 @@ fn e6_a_retry_at_another_leader_passes_the_same_test() {
         assert_eq!(rig.told(other), "attached", "this leader was told nothing yet");
         assert!({
             let engine = &rig.server.engine;
-            engine.deliveries().is_some_and(|deliveries| deliveries.is_held(engine.table(), Index(event)))
+            engine
+                .deliveries()
+                .is_some_and(|deliveries| deliveries.is_held(engine.table(), EntryNumber(event)))
         });
         // At this leader, too, its contacts do not count before that.
         rig.pass(TIMEOUT / 2, &[other]);
@@ -544,7 +546,7 @@ fn hostile_acknowledgements_change_nothing() {
     }
     // Acknowledgements of another session, and without a session.
     rig.acknowledge(other, event);
-    rig.ask(stranger, ClientRequest::Acknowledge { event: Index(event) });
+    rig.ask(stranger, ClientRequest::Acknowledge { event: EntryNumber(event) });
     assert!(!rig.server.is_closed(stranger));
     assert_eq!((rig.told(other), rig.outbox(watcher)), (String::new(), vec![event]));
     rig.command_having(watcher, 2, u64::MAX, "x");

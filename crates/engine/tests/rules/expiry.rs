@@ -8,7 +8,7 @@ use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, KeepAlive};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::peer::{AppendEntriesReply, AppendOutcome, PeerMessage, PreVoteReply, RequestVoteReply};
 use atomix_protocol::session::{Expire, Open, SessionEntry};
-use atomix_protocol::{ClientId, Entry, EntryId, EntryKind, Index, Sequence, SessionId, Term};
+use atomix_protocol::{ClientId, Entry, EntryId, EntryKind, EntryNumber, Index, Sequence, SessionId, Term};
 
 use crate::identity::heartbeat;
 use crate::support::client_rig::{ClientRig, TIMEOUT, User};
@@ -19,7 +19,8 @@ use crate::support::single_server::{KEY, SingleServer, address, client, command,
 fn expiring() -> (ClientRig, User) {
     let mut rig = ClientRig::new(|_| ());
     let user = rig.open();
-    let logged = rig.command(user, 1, "before");
+    rig.command(user, 1, "before");
+    let logged = rig.last_index();
     rig.server.wait(3 * TIMEOUT);
     assert_eq!(rig.last_index(), logged + 1);
     (rig, user)
@@ -97,9 +98,10 @@ fn s6_a_new_leader_confirms_no_contact_before_its_own_no_op() {
     let link = rig.greeted_by(client(None));
     rig.ask(
         link,
-        ClientRequest::Attach(Attach { session, key: KEY, last_event: Index(0), read_only: false }),
+        ClientRequest::Attach(Attach { session, key: KEY, last_event: EntryNumber(0), read_only: false }),
     );
-    let alive = KeepAlive { contact: 1, acknowledged_event: Index::ZERO, lowest_unanswered: Sequence(1) };
+    let alive =
+        KeepAlive { contact: 1, acknowledged_event: EntryNumber::ZERO, lowest_unanswered: Sequence(1) };
     rig.ask(link, ClientRequest::KeepAlive(alive));
     for _ in 0..4 {
         rig.wait(Duration::from_millis(50));

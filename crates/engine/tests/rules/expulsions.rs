@@ -11,7 +11,7 @@ use atomix_protocol::client::Consistency;
 use atomix_protocol::codec;
 use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Sharing};
 use atomix_protocol::expulsion::REVOCATIONS;
-use atomix_protocol::{Index, SessionId};
+use atomix_protocol::{EntryNumber, Index, SessionId};
 use atomix_resource::Resource;
 use atomix_resource::grant::{Verdict, Wait};
 use atomix_resource::permissions::PATH;
@@ -48,7 +48,7 @@ fn set_up() -> (World, Open) {
 /// Returns whether no server that runs has applied the end of a session.
 fn is_open(world: &World, session: SessionId) -> bool {
     let mut tables = world.servers.iter().filter_map(|server| Some(server.engine.as_ref()?.table()));
-    tables.all(|table| table.applied().0 < Index(session.0) || table.session(session).is_some())
+    tables.all(|table| table.applied_number() < EntryNumber(session.0) || table.session(session).is_some())
 }
 
 /// Requests the only permit of a semaphore. The client never gives it back.
@@ -181,6 +181,10 @@ fn hand_over(reason: SessionEnd, route: Route, upset: Upset) {
     let is_ended = reason == SessionEnd::EndedByOperator;
     let order = if is_ended { ending(PATH, session) } else { revocation(PERMIT) };
     let order = world.command(operator, order).expect("allowed").index;
+    let order = world
+        .engine(world.leader().expect("a leader"))
+        .table()
+        .index_of(EntryNumber::from_application(order));
     upset.cause(&mut world, operator, order);
 
     world.until("the end", |world| !is_open(world, session) || !world.clients[waiter].events.is_empty());

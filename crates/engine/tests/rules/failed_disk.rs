@@ -11,7 +11,7 @@ use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::RefusalReason;
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::status::Status;
-use atomix_protocol::{ClusterTime, EntryId, Index, LinkId, Sequence, ServerId, Term};
+use atomix_protocol::{ClusterTime, EntryId, EntryNumber, Index, LinkId, Sequence, ServerId, Term};
 use bytes::Bytes;
 
 use crate::support::single_server::{self, KEY, SingleServer, client, command, peer};
@@ -112,8 +112,9 @@ fn d5_a_failed_server_answers_what_it_is_and_sends_everybody_else_away() {
     let there = Some(world.servers[heir.expect("an heir").0 as usize - 1].address.clone());
     let told = asked(&mut world, leader, ClientRequest::Status);
     assert!(matches!(&told[..], [ClientResponse::Status(status)] if status.role == "failed"), "{told:?}");
-    let attach =
-        |read_only| ClientRequest::Attach(Attach { session, key: KEY, last_event: Index::ZERO, read_only });
+    let attach = |read_only| {
+        ClientRequest::Attach(Attach { session, key: KEY, last_event: EntryNumber::ZERO, read_only })
+    };
     for request in [ClientRequest::Open(single_server::open(1)), attach(false), attach(true)] {
         let told = asked(&mut world, leader, request.clone());
         assert!(
@@ -244,13 +245,13 @@ fn d5_a_failed_server_speaks_to_no_other() {
 fn d5_reads_of_a_failed_server_go_elsewhere() {
     let (mut rig, link, session) = single_server::leader();
     let reader = rig.greeted_by(client(None));
-    let attach = Attach { session, key: KEY, last_event: Index::ZERO, read_only: true };
+    let attach = Attach { session, key: KEY, last_event: EntryNumber::ZERO, read_only: true };
     rig.ask(reader, ClientRequest::Attach(attach));
-    // The read waits for an index that is not applied.
+    // The read waits for an entry that is not applied.
     let header = QueryHeader {
         ticket: 5,
         consistency: Consistency::Causal,
-        after_index: Index(1_000),
+        after_index: EntryNumber(u64::MAX),
         after_sequence: Sequence::ZERO,
     };
     rig.ask(reader, ClientRequest::Query(header, Bytes::new()));

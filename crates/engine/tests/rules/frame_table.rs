@@ -11,7 +11,7 @@ use atomix_engine::{
 use atomix_protocol::access::AccessToken;
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::Hello;
-use atomix_protocol::{BootNonce, DecodeError, Index, LinkId, LocalTime, MemberKind, SessionId};
+use atomix_protocol::{BootNonce, DecodeError, EntryNumber, LinkId, LocalTime, MemberKind, SessionId};
 use atomix_session::{
     Access, Action, Context, KindLevel, QueryContext, RestoreError, Slice, SnapshotSource, StandIn,
     StateMachine, TimerId, Usage,
@@ -240,8 +240,8 @@ struct Guard {
 }
 
 impl Access for Guard {
-    fn version(&self) -> Index {
-        Index(1)
+    fn version(&self) -> EntryNumber {
+        EntryNumber(1)
     }
 
     fn has_rules(&self) -> bool {
@@ -270,7 +270,7 @@ impl StandIn for Guard {
         Some(self)
     }
 
-    fn last_call(&self, _: Index) -> Option<(String, String)> {
+    fn last_call(&self, _: EntryNumber) -> Option<(String, String)> {
         None
     }
 

@@ -6,14 +6,14 @@ use std::time::Duration;
 use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, EndReason, Leadership, Seen};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::peer::{AppendEntriesReply, AppendOutcome, PeerMessage, PreVoteReply, RequestVoteReply};
-use atomix_protocol::{Index, LinkId, SessionId, Term};
+use atomix_protocol::{EntryNumber, Index, LinkId, SessionId, Term};
 
 use crate::support::single_server::{KEY, SingleServer, client, leader, peer};
 
 fn attach(rig: &mut SingleServer, session: SessionId, seen: Seen) -> LinkId {
     let link = rig.greeted_by(client(None));
     rig.ask(link, ClientRequest::Seen(seen));
-    let last_event = Index::ZERO;
+    let last_event = EntryNumber::ZERO;
     rig.ask(link, ClientRequest::Attach(Attach { session, key: KEY, last_event, read_only: false }));
     link
 }
@@ -21,8 +21,8 @@ fn attach(rig: &mut SingleServer, session: SessionId, seen: Seen) -> LinkId {
 #[test]
 fn s12_a_client_that_has_seen_more_gets_no_answer() {
     let (mut rig, _, session) = leader();
-    let (applied, _) = rig.engine.table().applied();
-    let stranger = Some(Leadership { since: Index(1), nonce: 7 });
+    let applied = rig.engine.table().applied_number();
+    let stranger = Some(Leadership { since: EntryNumber(1), nonce: 7 });
     for (index, leadership, ends) in
         [(applied, None, false), (applied.next(), None, true), (applied, stranger, true)]
     {
@@ -60,7 +60,7 @@ fn acknowledge(rig: &mut SingleServer, voice: LinkId, term: Term) {
 
 #[test]
 fn s12_a_leader_that_may_be_deposed_ends_no_session() {
-    let seen = Seen { index: Index(900), leadership: None };
+    let seen = Seen { index: EntryNumber(900), leadership: None };
     let session = SessionId(1);
     for (term, expected) in [(Term(1), Some(EndReason::Restored)), (Term(2), None)] {
         let (mut rig, voice) = leader_of_three();

@@ -17,8 +17,8 @@ use atomix_protocol::peer::{
     PreVote, PreVoteReply, RequestVote, RequestVoteReply, TimeoutNow,
 };
 use atomix_protocol::{
-    Address, BootNonce, ClusterTime, Configuration, EntryId, GroupId, Incarnation, Index, LinkId, Member,
-    MemberKind, Round, Sequence, ServerId, SessionId, SessionKey, Term, limits,
+    Address, BootNonce, ClusterTime, Configuration, EntryId, EntryNumber, GroupId, Incarnation, Index,
+    LinkId, Member, MemberKind, Round, Sequence, ServerId, SessionId, SessionKey, Term, limits,
 };
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -75,10 +75,10 @@ fn frames(a: u64, b: u64) -> Vec<Frame> {
     let ticket = QueryHeader {
         ticket: b,
         consistency: Consistency::Causal,
-        after_index: Index(b),
+        after_index: EntryNumber(b),
         after_sequence: Sequence(a),
     };
-    let attach = |read_only| Attach { session, key: SessionKey(6), last_event: Index(b), read_only };
+    let attach = |read_only| Attach { session, key: SessionKey(6), last_event: EntryNumber(b), read_only };
     let configuration = Configuration { next_server_id: a, ..configuration(b % 9) };
     let mut frames = vec![
         Frame::Ping(a),
@@ -102,10 +102,10 @@ fn frames(a: u64, b: u64) -> Vec<Frame> {
         Frame::Request(ClientRequest::Query(ticket, Bytes::new())),
         Frame::Request(ClientRequest::KeepAlive(KeepAlive {
             contact: a,
-            acknowledged_event: Index(b),
+            acknowledged_event: EntryNumber(b),
             lowest_unanswered: Sequence(b),
         })),
-        Frame::Request(ClientRequest::Acknowledge { event: Index(a) }),
+        Frame::Request(ClientRequest::Acknowledge { event: EntryNumber(a) }),
         Frame::Request(ClientRequest::Close),
         Frame::Request(ClientRequest::Status),
         Frame::Response(ClientResponse::Confirmed { contact: a }),

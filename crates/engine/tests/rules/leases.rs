@@ -5,7 +5,7 @@ use std::time::Duration;
 use atomix_engine::{Input, Output, Read};
 use atomix_protocol::client::{ClientRequest, ClientResponse, Consistency, QueryHeader};
 use atomix_protocol::codec::Frame;
-use atomix_protocol::{Index, LinkId, LocalTime, Sequence, SessionId};
+use atomix_protocol::{EntryNumber, LinkId, LocalTime, Sequence, SessionId};
 use bytes::Bytes;
 
 use crate::support::single_server::*;
@@ -15,7 +15,7 @@ fn leader() -> (SingleServer, LinkId, SessionId) {
     leader_with(|options| options.raft.promise = Duration::from_millis(210))
 }
 
-fn read(rig: &mut SingleServer, link: LinkId, ticket: u64, after_index: Index) {
+fn read(rig: &mut SingleServer, link: LinkId, ticket: u64, after_index: EntryNumber) {
     let consistency = Consistency::Linearizable;
     let header = QueryHeader { ticket, consistency, after_index, after_sequence: Sequence::ZERO };
     rig.ask(link, ClientRequest::Query(header, Bytes::new()));
@@ -50,7 +50,7 @@ fn r3_an_answer_by_lease_names_the_time_at_which_it_is_too_late() {
     let (mut rig, link, _) = leader();
     rig.wait(Duration::from_millis(60));
     let before = rig.outputs.len();
-    read(&mut rig, link, 7, Index::ZERO);
+    read(&mut rig, link, 7, EntryNumber::ZERO);
     let (ticket, not_after, _) = by_lease(&rig).pop().expect("an answer");
     assert_eq!((ticket, answered(&rig, link), rig.outputs.len()), (7, vec![], before + 1));
     let left = not_after - rig.now;
@@ -61,7 +61,7 @@ fn r3_an_answer_by_lease_names_the_time_at_which_it_is_too_late() {
 #[test]
 fn r3_an_answer_that_was_too_late_is_given_after_a_round() {
     let (mut rig, link, _) = leader();
-    read(&mut rig, link, 7, Index::ZERO);
+    read(&mut rig, link, 7, EntryNumber::ZERO);
     let (_, not_after, late) = by_lease(&rig).pop().expect("an answer");
     // The machine was suspended, and its driver read the clock again.
     rig.now = not_after + Duration::from_millis(1);
@@ -77,7 +77,7 @@ fn r3_an_answer_that_was_too_late_is_given_after_a_round() {
 #[test]
 fn r3_a_read_that_waited_for_longer_than_the_lease_is_confirmed_again() {
     let (mut rig, link, session) = leader();
-    let next = rig.engine.status(rig.now).applied_index.next();
+    let next = rig.engine.table().applied_number().next();
     read(&mut rig, link, 7, next);
     rig.hear(link, &command(session, 1));
     // The machine is suspended before the command is applied.

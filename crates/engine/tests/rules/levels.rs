@@ -216,3 +216,13 @@ fn a_kind_without_a_level_is_refused_before_the_log() {
     world.until("higher levels", |world| all_have(world, (3, 1)));
     assert_eq!(opening(&mut world, client, "lock"), "done");
 }
+
+#[test]
+fn l33_a_new_cluster_skips_past_32_bits_on_every_server() {
+    let mut world = formed([OLD; 3]);
+    world.until("the levels", |world| all_have(world, (2, 0)));
+    for server in 0..3 {
+        let table = world.engine(server).table();
+        assert!(table.applied_number().0 > 1 << 32 && table.applied().0.0 < 100);
+    }
+}

@@ -8,7 +8,7 @@ use atomix_protocol::access::{Denial, Limit, Right};
 use atomix_protocol::client::{ClientRequest, ClientResponse, Consistency, NotAnswered, QueryHeader};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::envelope::{DeleteResource, Envelope};
-use atomix_protocol::{Index, Sequence};
+use atomix_protocol::{EntryNumber, Sequence};
 use atomix_resource::Resource;
 use atomix_session::{NotDone, SessionError};
 use atomix_variables::long::Long;
@@ -142,7 +142,7 @@ fn a4_waiting_queries_count_until_their_link_closes() {
             let header = QueryHeader {
                 ticket,
                 consistency: Consistency::Causal,
-                after_index: Index(99),
+                after_index: EntryNumber(u64::MAX),
                 after_sequence: Sequence::ZERO,
             };
             rig.ask(link, ClientRequest::Query(header, Bytes::new()));

@@ -10,7 +10,7 @@ use atomix_protocol::codec::Frame;
 use atomix_protocol::limits::{READER_SESSION_TIMEOUT, SESSION_TIMEOUT_MAX};
 use atomix_protocol::question::Delivered;
 use atomix_protocol::session::SessionEntry;
-use atomix_protocol::{Index, InstanceId};
+use atomix_protocol::{EntryNumber, InstanceId};
 use atomix_resource::Resource;
 use atomix_resource::permissions::op::{Add as AddRules, Remove};
 use atomix_session::SessionEnd;
@@ -47,11 +47,12 @@ impl World {
         self.clients[client].core.valid_until().since(self.now)
     }
 
-    /// Publishes a message. Returns its index, and the number of the query that waits for its delivery.
-    fn publish(&mut self, writer: usize) -> (Index, u64) {
+    /// Publishes a message. Returns its entry number, and the number of the query that waits for its
+    /// delivery.
+    fn publish(&mut self, writer: usize) -> (EntryNumber, u64) {
         let topic = self.open(writer, Topic::KIND, NEWS);
         let publish = topic.body(&Publish { message: Bytes::new(), is_atomic: true });
-        let index = self.command(writer, publish).expect("allowed").index;
+        let index = EntryNumber::from_application(self.command(writer, publish).expect("allowed").index);
         let query = self.clients[writer].core.query(
             self.now,
             Delivered { index }.encode(),
@@ -187,7 +188,7 @@ fn a5_a_reader_gains_no_time_by_acknowledging_slowly_or_never() {
         for (index, _) in &published[..2] {
             assert!(!world.is_delivered(permissions.client, last));
             world.run(BOUND / 2);
-            let event = if acknowledges { *index } else { Index::ZERO };
+            let event = if acknowledges { *index } else { EntryNumber::ZERO };
             world.go_on(link, &[Frame::Request(ClientRequest::Acknowledge { event })]);
         }
         assert!(world.is_delivered(permissions.client, last), "a reader held up a writer");

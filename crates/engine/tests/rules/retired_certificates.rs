@@ -7,7 +7,7 @@ use atomix_protocol::access::{Denial, Right};
 use atomix_protocol::client::{BackupRequest, ClientRequest, ClientResponse};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::Hello;
-use atomix_protocol::{Index, MemberKind};
+use atomix_protocol::{EntryNumber, MemberKind};
 use atomix_resource::Resource;
 use atomix_variables::long::Long;
 use atomix_variables::long::op::{Add, Watch};
@@ -74,7 +74,8 @@ fn a6_only_the_certificate_of_a_member_has_rights_as_a_client() {
     }
     remove(&mut world, follower);
     for name in [by_address, by_id, of_server("never:1"), of_server(4)] {
-        for request in [ClientRequest::Status, ClientRequest::Backup(BackupRequest::Begin(Index::ZERO))] {
+        for request in [ClientRequest::Status, ClientRequest::Backup(BackupRequest::Begin(EntryNumber::ZERO))]
+        {
             assert_eq!(denial(&mut world, &name, request), Some(Denial::NotAMember), "{name}");
         }
     }

@@ -17,7 +17,7 @@ use atomix_protocol::envelope::{DeleteResource, Envelope, OpenReply, OpenResourc
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::session::{CommandHeader, SessionEntry};
 use atomix_protocol::sizes::{ListSizes, SizesPage, Space};
-use atomix_protocol::{GroupId, Index, InstanceId, LinkId, Sequence};
+use atomix_protocol::{EntryNumber, GroupId, InstanceId, LinkId, Sequence};
 use atomix_resource::{Operation as _, Registry, Resource};
 use atomix_session::{NotDone, SessionError};
 use bytes::Bytes;
@@ -284,7 +284,7 @@ pub(crate) fn ask(world: &mut World, link: LinkId, request: BackupRequest) -> (B
 }
 
 pub(crate) fn begin_backup(world: &mut World, link: LinkId) -> SnapshotMeta {
-    let index = world.status(0).applied_index;
+    let index = world.engine(0).table().applied_number();
     let meta = (0..5).find_map(|_| match ask(world, link, BackupRequest::Begin(index)).0 {
         BackupAnswer::Begins(meta) => Some(meta),
         _ => None,
@@ -339,7 +339,7 @@ fn the_log_keeps_no_receive_buffer_alive() {
         session: user.session,
         sequence: Sequence(1),
         lowest_unanswered: Sequence(1),
-        acknowledged_event: Index::ZERO,
+        acknowledged_event: EntryNumber::ZERO,
     };
     let command = ClientRequest::Command(SessionEntry::Command(header, "a".into()).encode());
     let received = Frame::Request(command).encode(GroupId::DEFAULT);

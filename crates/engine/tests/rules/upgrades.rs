@@ -7,7 +7,7 @@ use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::change::NewMember;
 use atomix_protocol::client::{ClientRequest, ClientResponse};
 use atomix_protocol::codec::Frame;
-use atomix_protocol::handshake::{Hello, OLDEST_LEVEL, RefusalReason, Role};
+use atomix_protocol::handshake::{FEATURE_LEVEL, Hello, OLDEST_LEVEL, RefusalReason, Role};
 use atomix_protocol::session::{RaiseLevel, SessionEntry};
 use atomix_protocol::upgrade::{Hold, UpgradeAction, UpgradeStatus};
 use atomix_protocol::{ClusterTime, Entry, EntryId, EntryKind, Incarnation, Index, MemberKind, Term};
@@ -213,7 +213,7 @@ fn m2_a_restore_refuses_a_feature_of_a_later_version() {
 fn m2_a_server_of_an_earlier_version_can_not_join() {
     let mut world = formed([&[("(transactions)", 1), ("map", 2)]; 3]);
     world.until("levels", |world| all_have(world, BEFORE));
-    for (feature_level, members) in [(OLDEST_LEVEL - 1, 3), (OLDEST_LEVEL, 4)] {
+    for (feature_level, members) in [(OLDEST_LEVEL - 1, 3), (FEATURE_LEVEL, 4)] {
         let incarnation = Incarnation(77);
         let hello = Hello { role: Role::Peer, incarnation, feature_level, ..client(None) };
         let (peer_address, client_address) = ("new:1".into(), "new:1".into());

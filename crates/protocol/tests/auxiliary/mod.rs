@@ -21,7 +21,7 @@ use atomix_protocol::setup::Setup;
 use atomix_protocol::slow_call::SlowCall;
 use atomix_protocol::spares::{Announcement, Invitation};
 use atomix_protocol::upgrade::{Hold, HoldStatus, UpgradeAction, UpgradeStatus};
-use atomix_protocol::{BootNonce, ClusterId, Index, ResourceId, ServerId, SessionId, Term};
+use atomix_protocol::{BootNonce, ClusterId, EntryNumber, Index, ResourceId, ServerId, SessionId, Term};
 
 pub(crate) fn frames() -> Vec<(&'static str, Frame)> {
     let hello = Hello { role: Role::Peer, feature_level: 5, ..Hello::of_client(None, BootNonce(7)) };
@@ -94,7 +94,7 @@ fn requests() -> [ClientRequest; 12] {
         ClientRequest::Upgrade(UpgradeAction::Hold(Hold::UntilFinished)),
         ClientRequest::Upgrade(UpgradeAction::Finish),
         ClientRequest::BackupReport,
-        ClientRequest::Skip(Index(300)),
+        ClientRequest::Skip(EntryNumber(300)),
     ]
 }
 

@@ -6,7 +6,9 @@ use atomix_protocol::client::{ClientRequest, ClientResponse, Manage, ManageActio
 use atomix_protocol::codec::Frame;
 use atomix_protocol::digest::{DigestKey, DigestReport, Part};
 use atomix_protocol::peer::{Configure, PeerMessage};
-use atomix_protocol::{Address, Configuration, Incarnation, Index, MemberKind, ResourceId, ServerId, Term};
+use atomix_protocol::{
+    Address, Configuration, EntryNumber, Incarnation, Index, MemberKind, ResourceId, ServerId, Term,
+};
 
 fn newcomer(kind: MemberKind) -> NewMember {
     NewMember {
@@ -94,7 +96,7 @@ fn responses(configuration: &Configuration) -> Vec<(&'static str, Frame)> {
 /// Returns one frame of every kind.
 pub(crate) fn frames(configuration: &Configuration) -> Vec<(&'static str, Frame)> {
     let configure = Configure { term: Term(9), configuration: configuration.clone() };
-    let key = |part| DigestKey { index: Index(21), resource: ResourceId(19), part };
+    let key = |part| DigestKey { index: EntryNumber(21), resource: ResourceId(19), part };
     let report = DigestReport {
         program: 300,
         since: Index(18),

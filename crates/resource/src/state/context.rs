@@ -361,7 +361,7 @@ impl Context<'_> {
 
     /// Returns a random number generator that produces the same numbers on every server.
     ///
-    /// The generator is seeded with the index of the current log entry.
+    /// The generator is seeded with the entry number of the current log entry.
     ///
     /// To use it, add `rand` 0.10 to your dependencies, and import `rand::RngExt`.
     pub fn random(&mut self) -> &mut Xoshiro256PlusPlus {
@@ -517,7 +517,7 @@ impl DerefMut for CommandContext<'_> {
 /// The information about the cluster that is available to a resource while it answers a query.
 #[derive(Clone, Copy, Debug)]
 pub struct QueryContext {
-    /// The index of the last log entry that this server applied.
+    /// The number of the last log entry that this server applied.
     pub index: Index,
     /// The cluster time of the last log entry that this server applied.
     ///
@@ -535,7 +535,7 @@ pub struct QueryContext {
 
 /// Accessors that match those of [`CommandContext`].
 impl QueryContext {
-    /// Returns the index of the last log entry that this server applied.
+    /// Returns the number of the last log entry that this server applied.
     #[must_use]
     pub fn index(&self) -> Index {
         self.index

@@ -3,7 +3,7 @@
 use atomix_protocol::client::{ClientRequest, ClientResponse, Consistency, OpenSession, QueryHeader};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::Hello;
-use atomix_protocol::{BootNonce, ClientId, GroupId, Index, Sequence, SessionKey};
+use atomix_protocol::{BootNonce, ClientId, EntryNumber, GroupId, Sequence, SessionKey};
 use atomix_transport::Connection;
 
 use super::*;
@@ -57,7 +57,7 @@ async fn a_heartbeat_round_overtakes_waiting_client_work() {
 
     // Nothing here waits, so all requests are there before the leader sends the heartbeat.
     let consistency = Consistency::Linearizable;
-    let after_index = Index::ZERO;
+    let after_index = EntryNumber::ZERO;
     let after_sequence = Sequence(0);
     let read = QueryHeader { ticket: 1, consistency, after_index, after_sequence };
     send(&mut reader, Frame::Request(ClientRequest::Query(read, Bytes::new())), 1).await;

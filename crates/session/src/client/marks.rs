@@ -16,7 +16,7 @@ pub const BEGIN: &[u8] = &[1];
 pub const END: &[u8] = &[0];
 
 /// The bit that is set in an instance ID to get the ID under which that instance's markers are delivered.
-/// Real instance IDs are log indexes, which never get this high.
+/// Real instance IDs are entry numbers, which never get this high.
 const MARKS: u64 = 1 << 62;
 
 /// Returns the instance ID that a sink must subscribe to in order to receive the markers for `instance`.

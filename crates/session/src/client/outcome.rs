@@ -12,7 +12,7 @@ use crate::client::recovery::BlockingGuards;
 /// The state machine's response may itself say that it rejected the request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
-    /// The log index at which the command was applied, or whose state the query read.
+    /// The entry number at which the command was applied, or whose state the query read.
     pub index: Index,
     /// The state machine's response.
     pub body: Bytes,

@@ -191,8 +191,8 @@ pub trait Session: Send + Sync + 'static {
 /// A boxed future that [`Session::spawn`] runs in the background.
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// A callback that receives the events of a resource instance. Its arguments are the log index at which the
-/// event was published and the body of the event.
+/// A callback that receives the events of a resource instance. Its arguments are the entry number at which
+/// the event was published and the body of the event.
 pub type EventSink = Box<dyn FnMut(Index, &Bytes) + Send>;
 
 /// A handle that keeps an event sink registered or a background task running.

@@ -2,7 +2,7 @@
 
 use atomix_protocol::access::AccessToken;
 use atomix_protocol::missing_right::MissingRight;
-use atomix_protocol::{Index, InstanceId, SessionId};
+use atomix_protocol::{EntryNumber, InstanceId, SessionId};
 use bytes::Bytes;
 
 /// The replicated ACL rules and access tokens of a state machine.
@@ -10,7 +10,7 @@ use bytes::Bytes;
 /// A server checks them before it logs or answers a request. It never checks them while applying a log entry.
 pub trait Access {
     /// Returns a value that changes whenever the ACL rules or access tokens change.
-    fn version(&self) -> Index;
+    fn version(&self) -> EntryNumber;
 
     /// Returns `true` if any ACL rules exist. If there are none, the server doesn't call [`Access::allows`].
     fn has_rules(&self) -> bool;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use atomix_protocol::client::EventHeader;
 use atomix_protocol::session::Acknowledged;
-use atomix_protocol::{Index, Sequence, SessionId, limits};
+use atomix_protocol::{EntryNumber, Sequence, SessionId, limits};
 use bytes::Bytes;
 
 use crate::server::table::{Backlog, SessionInfo, StoredEvent, Table};
@@ -61,8 +61,8 @@ pub struct Deliveries {
 /// The leader's delivery state for one session.
 #[derive(Debug, Default)]
 struct Delivery {
-    /// The index of the last acknowledged event. Never beyond the session's last event.
-    acknowledged: Index,
+    /// The entry number of the last acknowledged event. Never beyond the session's last event.
+    acknowledged: EntryNumber,
     /// The lowest sequence number for which the client hasn't received a response. This is at most one more
     /// than the last applied sequence number.
     lowest_unanswered: Sequence,
@@ -72,12 +72,12 @@ struct Delivery {
 /// How far the leader has gotten in sending events on a session's current connection.
 #[derive(Clone, Copy, Debug)]
 struct LinkCursor {
-    /// The index of the last event that was sent, or initially the last event that the client had when it
-    /// attached.
-    sent: Index,
-    /// The applied index when the connection was attached. Events up to this index may already have been sent
-    /// on a previous connection.
-    since: Index,
+    /// The entry number of the last event that was sent, or initially the last event that the client had when
+    /// it attached.
+    sent: EntryNumber,
+    /// The applied number when the connection was attached. Events up to this entry number may already have
+    /// been sent on a previous connection.
+    since: EntryNumber,
 }
 
 /// The events of one log entry, ready to be sent to a session as a frame.
@@ -119,7 +119,7 @@ impl Deliveries {
     ///
     /// Later events are sent on the new connection. Returns `true` if `last_event` acknowledges events that
     /// weren't acknowledged before.
-    pub fn attached(&mut self, table: &Table, session: SessionId, last_event: Index) -> bool {
+    pub fn attached(&mut self, table: &Table, session: SessionId, last_event: EntryNumber) -> bool {
         let Some(info) = table.session(session) else {
             return false;
         };
@@ -157,7 +157,7 @@ impl Deliveries {
         &mut self,
         table: &Table,
         session: SessionId,
-        event: Index,
+        event: EntryNumber,
         lowest_unanswered: Option<Sequence>,
     ) -> bool {
         let Some(info) = table.session(session) else {
@@ -182,11 +182,11 @@ impl Deliveries {
         acknowledges_more
     }
 
-    /// Returns the index of the last event that a session acknowledged directly to this leader in the current
-    /// term, or zero if there is none.
+    /// Returns the entry number of the last event that a session acknowledged directly to this leader in the
+    /// current term, or zero if there is none.
     #[must_use]
-    pub fn last_acknowledged(&self, session: SessionId) -> Index {
-        self.sessions.get(&session).map_or(Index::ZERO, |delivery| delivery.acknowledged)
+    pub fn last_acknowledged(&self, session: SessionId) -> EntryNumber {
+        self.sessions.get(&session).map_or(EntryNumber::ZERO, |delivery| delivery.acknowledged)
     }
 
     /// Returns the events to send on a session's connection now, in order, and marks them as sent.
@@ -195,7 +195,7 @@ impl Deliveries {
     /// about to be sent. Later events are subject to the limits on events and bytes in flight, and the next
     /// acknowledgment allows more of them to be sent.
     // Implements E5 of protocol/events.md.
-    pub fn send(&mut self, table: &Table, session: SessionId, at_least: Index) -> Vec<EventFrame> {
+    pub fn send(&mut self, table: &Table, session: SessionId, at_least: EntryNumber) -> Vec<EventFrame> {
         let Some(delivery) = self.sessions.get_mut(&session) else {
             return Vec::new();
         };
@@ -240,7 +240,7 @@ impl Deliveries {
             None => {
                 let Backlog { events, bytes } = self.max;
                 let max = Backlog { events: events + events / 2, bytes: bytes + bytes / 2 };
-                (table.backlog(session, Index::ZERO), max)
+                (table.backlog(session, EntryNumber::ZERO), max)
             }
         };
         backlog.events > max.events || backlog.bytes > max.bytes
@@ -298,21 +298,25 @@ impl Deliveries {
     /// acknowledged that command's events yet.
     #[must_use]
     // Implements E6 of protocol/events.md.
-    pub fn is_held(&self, table: &Table, index: Index) -> bool {
+    pub fn is_held(&self, table: &Table, index: EntryNumber) -> bool {
         self.holding(table, index).next().is_some()
     }
 
     /// Returns the sessions whose acknowledgments the response to the command at `index` is waiting for.
-    pub fn holding<'a>(&'a self, table: &'a Table, index: Index) -> impl Iterator<Item = SessionId> + 'a {
+    pub fn holding<'a>(
+        &'a self,
+        table: &'a Table,
+        index: EntryNumber,
+    ) -> impl Iterator<Item = SessionId> + 'a {
         table.awaited(index).filter(move |session| self.last_acknowledged(*session) < index)
     }
 
-    /// Returns the index of the session's first unacknowledged event that requires an immediate
+    /// Returns the entry number of the session's first unacknowledged event that requires an immediate
     /// acknowledgment.
     ///
     /// Until the session acknowledges that event, its keep-alives don't extend its lifetime.
     #[must_use]
-    pub fn first_atomic(&self, table: &Table, session: SessionId) -> Option<Index> {
+    pub fn first_atomic(&self, table: &Table, session: SessionId) -> Option<EntryNumber> {
         table.first_atomic(session, self.last_acknowledged(session))
     }
 }
@@ -354,9 +358,9 @@ impl EventFrame {
 }
 
 /// Returns the number and size of a session's events that were acknowledged, but are still in its outbox.
-fn untrimmed(table: &Table, session: SessionId, acknowledged: Index) -> Backlog {
+fn untrimmed(table: &Table, session: SessionId, acknowledged: EntryNumber) -> Backlog {
     let Some(outbox) = table.outbox(session) else { return Backlog::default() };
-    let all = outbox.backlog(Index::ZERO);
+    let all = outbox.backlog(EntryNumber::ZERO);
     let left = outbox.backlog(acknowledged);
     Backlog { events: all.events - left.events, bytes: all.bytes - left.bytes }
 }

@@ -3,7 +3,7 @@
 
 use atomix_protocol::comparison::Page;
 use atomix_protocol::digest::{Digest, Stop};
-use atomix_protocol::{ClusterTime, Index, ResourceId};
+use atomix_protocol::{ClusterTime, EntryNumber, ResourceId};
 
 use crate::server::state_machine::Context;
 
@@ -29,11 +29,11 @@ pub trait Digests {
     /// The caller must set the term of each one.
     fn unlogged_stops(&self) -> Vec<Stop>;
 
-    /// Returns the index of the last log entry that caused a panic in a resource that is still stopped.
+    /// Returns the number of the last log entry that caused a panic in a resource that is still stopped.
     ///
     /// The server should take a snapshot that includes this entry, because a newer version of the application
     /// must not apply the entry again.
-    fn last_panic(&self) -> Index;
+    fn last_panic(&self) -> EntryNumber;
 
     /// Returns `true` if this server applied operations to a resource that the other servers had already
     /// stopped.
@@ -42,7 +42,7 @@ pub trait Digests {
     /// Returns `true` if a resource exists and has been running continuously since the entry at `index`. If
     /// it hasn't, mismatched digests from that entry don't justify stopping it.
     #[doc(hidden)]
-    fn has_run_since(&self, _resource: ResourceId, _index: Index) -> bool {
+    fn has_run_since(&self, _resource: ResourceId, _index: EntryNumber) -> bool {
         true
     }
 

@@ -54,7 +54,7 @@ pub struct Participation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Since {
-    /// The session started at the log entry with the given index.
+    /// The session started at the log entry with the given number.
     Entry(Index),
     /// The session started at the given cluster time.
     Time(ClusterTime),
@@ -168,7 +168,7 @@ impl Participation {
         self
     }
 
-    /// Sets the index of the log entry at which the session started holding or waiting.
+    /// Sets the number of the log entry at which the session started holding or waiting.
     pub fn since_entry(&mut self, index: Index) -> &mut Self {
         self.since = Some(Since::Entry(index));
         self

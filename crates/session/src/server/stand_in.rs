@@ -1,7 +1,7 @@
 //! The information that remains available to a server while its state machine is running a call on another
 //! thread.
 
-use atomix_protocol::Index;
+use atomix_protocol::EntryNumber;
 use bytes::Bytes;
 
 use crate::server::access::Access;
@@ -19,7 +19,7 @@ pub trait StandIn: Send {
     ///
     /// Returns `None` unless that call was made for the log entry at `index`, or for a query right after that
     /// entry.
-    fn last_call(&self, index: Index) -> Option<(String, String)>;
+    fn last_call(&self, index: EntryNumber) -> Option<(String, String)>;
 
     /// Returns the error response for a query that hung. The response must keep the client from retrying the
     /// query.

@@ -141,8 +141,8 @@ pub trait StateMachine: Send {
 
     /// Prepares the state to become the initial state of a new cluster.
     ///
-    /// `last` is the index of the last log entry that the state includes, and the new cluster's log continues
-    /// after `first`. This method is called once, before any server of the new cluster runs.
+    /// `last` is the number of the last log entry that the state includes, and the new cluster's log
+    /// continues after `first`. This method is called once, before any server of the new cluster runs.
     ///
     /// # Errors
     /// Returns an error if the state can't be prepared, in which case the cluster isn't created.
@@ -329,7 +329,8 @@ pub struct Publication {
 
 /// The context in which a state machine applies a log entry.
 ///
-/// The context provides the entry's index and time, and lets the state machine set timers and publish events.
+/// The context provides the entry's number and time, and lets the state machine set timers and publish
+/// events.
 #[derive(Debug)]
 pub struct Context<'a> {
     index: Index,
@@ -533,7 +534,7 @@ impl<'a> Context<'a> {
         codec::to_bytes(&(events, self.published.atomic, self.timers.changes_since(&savepoint.timers)))
     }
 
-    /// Returns the index of the log entry that is being applied.
+    /// Returns the number of the log entry that is being applied.
     #[must_use]
     pub fn index(&self) -> Index {
         self.index
@@ -704,7 +705,7 @@ impl<'a> Context<'a> {
     }
 
     /// Returns a random number generator that produces the same values on every server, because it is seeded
-    /// with the log index.
+    /// with the entry's number.
     pub fn random(&mut self) -> &mut Xoshiro256PlusPlus {
         let seed = self.index.0;
         self.random.get_or_insert_with(|| Xoshiro256PlusPlus::seed_from_u64(seed))
@@ -714,7 +715,7 @@ impl<'a> Context<'a> {
 /// The context in which a state machine answers a query.
 #[derive(Clone, Copy, Debug)]
 pub struct QueryContext<'a> {
-    /// The index of the last applied log entry.
+    /// The number of the last applied log entry.
     pub index: Index,
     /// The cluster time of the last applied log entry.
     pub time: ClusterTime,

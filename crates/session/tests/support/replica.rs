@@ -2,7 +2,8 @@
 
 use atomix_protocol::session::{Acknowledged, CommandHeader, Expire, Open, Overflow, SessionEntry};
 use atomix_protocol::{
-    ClientId, ClusterTime, Entry, EntryId, EntryKind, Index, Sequence, SessionId, SessionKey, Term,
+    ClientId, ClusterTime, Entry, EntryId, EntryKind, EntryNumber, Index, Sequence, SessionId, SessionKey,
+    Term,
 };
 use atomix_session::table::{Effect, Limits, Table};
 use bytes::Bytes;
@@ -85,13 +86,13 @@ impl Replica {
     pub(crate) fn next_header(&self, session: u64, event: u64) -> CommandHeader {
         let session = SessionId(session);
         let last = self.table.session(session).map_or(Sequence::ZERO, |info| info.last_sequence);
-        let acknowledged_event = Index(event);
+        let acknowledged_event = EntryNumber(event);
         CommandHeader { session, sequence: last.next(), lowest_unanswered: last, acknowledged_event }
     }
 
     pub(crate) fn acknowledge(&mut self, session: u64, event: u64) -> Vec<Effect> {
         let session = SessionId(session);
-        let event = Index(event);
+        let event = EntryNumber(event);
         let lowest_unanswered = Sequence::ZERO;
         self.apply(&SessionEntry::Acknowledge(vec![Acknowledged { session, event, lowest_unanswered }]))
     }
@@ -106,7 +107,7 @@ impl Replica {
 
     /// Returns the indexes of a session's events.
     pub(crate) fn events(&self, session: u64) -> Vec<u64> {
-        self.table.events(SessionId(session), Index::ZERO).map(|(index, _)| index.0).collect()
+        self.table.events(SessionId(session), EntryNumber::ZERO).map(|(index, _)| index.0).collect()
     }
 }
 

@@ -9,7 +9,8 @@ use crate::support::replica::{Replica, TERM, check_damage};
 use atomix_protocol::client::{EndReason, ReplyHeader, ReplyOutcome};
 use atomix_protocol::session::{Acknowledged, Close, CommandHeader, Expire, Open, RaiseLevel, SessionEntry};
 use atomix_protocol::{
-    ClientId, ClusterTime, Entry, EntryId, EntryKind, Index, Sequence, SessionId, SessionKey, Term,
+    ClientId, ClusterTime, Entry, EntryId, EntryKind, EntryNumber, Index, Sequence, SessionId, SessionKey,
+    Term,
 };
 use atomix_session::TimerId;
 use atomix_session::table::{Effect, Limits, Lookup};
@@ -66,7 +67,7 @@ fn header(session: SessionId, sequence: u64, lowest: u64) -> CommandHeader {
         session,
         sequence: Sequence(sequence),
         lowest_unanswered: Sequence(lowest),
-        acknowledged_event: Index::ZERO,
+        acknowledged_event: EntryNumber::ZERO,
     }
 }
 
@@ -86,7 +87,12 @@ fn replied(session: SessionId, sequence: u64, index: u64, body: &str, kept: bool
 }
 
 fn reply_header(sequence: u64, index: u64, outcome: ReplyOutcome) -> ReplyHeader {
-    ReplyHeader { sequence: Sequence(sequence), index: Index(index), event_index: Index::ZERO, outcome }
+    ReplyHeader {
+        sequence: Sequence(sequence),
+        index: EntryNumber(index),
+        event_index: EntryNumber::ZERO,
+        outcome,
+    }
 }
 
 fn without_body(session: SessionId, sequence: u64, index: u64, outcome: ReplyOutcome, kept: bool) -> Effect {
@@ -177,8 +183,8 @@ fn rule_s4_replies_are_dropped_below_the_lowest_unanswered_and_bounded_by_the_wi
     assert!(matches!(replica.command_from(session, 5, 2, "a"), Effect::Reply { kept: false, .. }));
     assert_eq!(kept(&replica), Some(4));
     replica.apply(&SessionEntry::Acknowledge(vec![
-        Acknowledged { session, event: Index::ZERO, lowest_unanswered: Sequence(4) },
-        Acknowledged { session: SessionId(99), event: Index::ZERO, lowest_unanswered: Sequence(4) },
+        Acknowledged { session, event: EntryNumber::ZERO, lowest_unanswered: Sequence(4) },
+        Acknowledged { session: SessionId(99), event: EntryNumber::ZERO, lowest_unanswered: Sequence(4) },
     ]));
     assert_eq!(kept(&replica), Some(2));
     // An impossible value is ignored, and the reply is kept.

@@ -1,7 +1,7 @@
 //! Tests how the leader tracks which events were sent and acknowledged.
 
 use atomix_protocol::session::{Acknowledged, SessionEntry};
-use atomix_protocol::{Index, Sequence, SessionId};
+use atomix_protocol::{EntryNumber, Sequence, SessionId};
 use atomix_session::deliveries::Deliveries;
 use atomix_session::table::Backlog;
 
@@ -20,7 +20,7 @@ impl Leader {
     fn new() -> Self {
         let replica = Replica::with_sessions(2);
         let mut deliveries = Deliveries::new(MOST);
-        assert!(!deliveries.attached(&replica.table, ONE, Index::ZERO));
+        assert!(!deliveries.attached(&replica.table, ONE, EntryNumber::ZERO));
         Leader { replica, deliveries }
     }
 
@@ -35,16 +35,16 @@ impl Leader {
     }
 
     fn send_through(&mut self, at_least: u64) -> Vec<u64> {
-        let frames = self.deliveries.send(&self.replica.table, ONE, Index(at_least));
+        let frames = self.deliveries.send(&self.replica.table, ONE, EntryNumber(at_least));
         frames.iter().map(|frame| frame.header.index.0).collect()
     }
 
     fn acknowledge(&mut self, event: u64) -> bool {
-        self.deliveries.acknowledged(&self.replica.table, ONE, Index(event), None)
+        self.deliveries.acknowledged(&self.replica.table, ONE, EntryNumber(event), None)
     }
 
     fn attach(&mut self, last_event: u64) -> bool {
-        self.deliveries.attached(&self.replica.table, ONE, Index(last_event))
+        self.deliveries.attached(&self.replica.table, ONE, EntryNumber(last_event))
     }
 
     fn overflows(&self) -> bool {
@@ -70,7 +70,7 @@ fn rule_e1_what_travels_says_what_it_is() {
     let mut leader = Leader::new();
     let first = leader.publish("send 1 a");
     let second = leader.publish("!send 1 bc;send 1,1 def;send 1 bc");
-    let frames = leader.deliveries.send(&leader.replica.table, ONE, Index::ZERO);
+    let frames = leader.deliveries.send(&leader.replica.table, ONE, EntryNumber::ZERO);
     let [one, two] = &frames[..] else { panic!("{frames:?}") };
     assert_eq!((one.header.index.0, one.header.previous.0, one.header.atomic), (first, 0, false));
     assert_eq!((&one.header.bodies[..], &one.bodies[..]), (&[1][..], &b"a"[..]));
@@ -90,7 +90,7 @@ fn rule_e1_events_are_sent_once_and_in_order() {
     leader.deliveries.detached(ONE);
     leader.publish("send 1 a");
     assert_eq!(leader.send(), [0; 0], "no link, nothing sent");
-    assert_eq!(leader.deliveries.send(&leader.replica.table, SessionId(2), Index::ZERO), []);
+    assert_eq!(leader.deliveries.send(&leader.replica.table, SessionId(2), EntryNumber::ZERO), []);
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn rule_e4_a_link_goes_on_where_its_client_says() {
     leader.deliveries.detached(ONE);
     assert!(leader.attach(indexes[1]), "the client has acknowledged further events");
     let later = leader.publish("send 1 b");
-    let frames = leader.deliveries.send(&leader.replica.table, ONE, Index::ZERO);
+    let frames = leader.deliveries.send(&leader.replica.table, ONE, EntryNumber::ZERO);
     let sent: Vec<_> = frames.iter().map(|frame| (frame.header.index.0, frame.again)).collect();
     assert_eq!(sent, [(indexes[2], true), (indexes[3], true), (later, false)]);
     // The stated event is impossible, so the client gets all events that it has not acknowledged.
@@ -155,9 +155,9 @@ fn rule_e2_acknowledgements_only_move_forward_and_only_to_what_exists() {
     assert!(leader.acknowledge(second));
     assert!(!leader.acknowledge(second) && !leader.acknowledge(first));
     let Leader { replica, deliveries } = &mut leader;
-    assert!(!deliveries.acknowledged(&replica.table, SessionId(99), Index(first), None));
-    assert_eq!(deliveries.last_acknowledged(ONE), Index(second));
-    assert_eq!(deliveries.last_acknowledged(SessionId(99)), Index::ZERO);
+    assert!(!deliveries.acknowledged(&replica.table, SessionId(99), EntryNumber(first), None));
+    assert_eq!(deliveries.last_acknowledged(ONE), EntryNumber(second));
+    assert_eq!(deliveries.last_acknowledged(SessionId(99)), EntryNumber::ZERO);
 }
 
 #[test]
@@ -195,11 +195,11 @@ fn rule_e2_replies_that_the_client_has_are_folded_too() {
     leader.replica.command(1, "a");
     leader.replica.command(1, "b");
     let Leader { replica, deliveries } = &mut leader;
-    deliveries.acknowledged(&replica.table, ONE, Index::ZERO, Some(Sequence(1)));
+    deliveries.acknowledged(&replica.table, ONE, EntryNumber::ZERO, Some(Sequence(1)));
     assert_eq!(leader.fold(), [], "the second command has carried the acknowledgement already");
     let Leader { replica, deliveries } = &mut leader;
     // An acknowledgement of an event that does not exist.
-    deliveries.acknowledged(&replica.table, ONE, Index::ZERO, Some(Sequence(u64::MAX)));
+    deliveries.acknowledged(&replica.table, ONE, EntryNumber::ZERO, Some(Sequence(u64::MAX)));
     assert!(!deliveries.wants_fold(&replica.table));
     assert_eq!(leader.fold(), [(1, 0, 3)]);
     assert_eq!(leader.replica.table.session(ONE).map(|info| info.replies), Some(0));
@@ -271,7 +271,7 @@ fn rule_e3_a_new_leader_does_not_take_acknowledged_events_for_unacknowledged_one
 #[test]
 fn rule_e6_a_reply_is_held_while_anybody_has_not_acknowledged() {
     let mut leader = Leader::new();
-    let index = Index(leader.publish("!send 1,2 a"));
+    let index = EntryNumber(leader.publish("!send 1,2 a"));
     let holding = |leader: &Leader| -> Vec<u64> {
         leader.deliveries.holding(&leader.replica.table, index).map(|session| session.0).collect()
     };
@@ -294,11 +294,11 @@ fn rule_e6_the_first_atomic_event_that_is_not_acknowledged() {
     let plain = leader.publish("send 1 a");
     let (first, second) = (leader.publish("!send 1 a"), leader.publish("!send 1 a"));
     let unacknowledged = |leader: &Leader| leader.deliveries.first_atomic(&leader.replica.table, ONE);
-    assert_eq!(unacknowledged(&leader), Some(Index(first)));
+    assert_eq!(unacknowledged(&leader), Some(EntryNumber(first)));
     leader.acknowledge(plain);
-    assert_eq!(unacknowledged(&leader), Some(Index(first)));
+    assert_eq!(unacknowledged(&leader), Some(EntryNumber(first)));
     leader.acknowledge(first);
-    assert_eq!(unacknowledged(&leader), Some(Index(second)));
+    assert_eq!(unacknowledged(&leader), Some(EntryNumber(second)));
     // The log has the acknowledgement as well.
     leader.replica.acknowledge(1, second);
     assert_eq!(unacknowledged(&leader), None);
@@ -314,7 +314,7 @@ fn rule_e2_many_sessions_that_acknowledge_little_want_an_entry_together() {
     }
     for session in 1..=100 {
         assert!(!deliveries.wants_fold(&replica.table), "{session}");
-        deliveries.acknowledged(&replica.table, SessionId(session), replica.index(), None);
+        deliveries.acknowledged(&replica.table, SessionId(session), replica.table.applied_number(), None);
     }
     assert!(deliveries.wants_fold(&replica.table));
     assert_eq!(deliveries.fold(&replica.table).len(), 100);
@@ -329,7 +329,7 @@ fn rule_e2_full_entries_take_the_sessions_in_turn() {
     let all: Vec<String> = (1..=SESSIONS).map(|session| session.to_string()).collect();
     replica.command(1, &format!("send {} a", all.join(",")));
     for session in 1..=SESSIONS {
-        deliveries.acknowledged(&replica.table, SessionId(session), replica.index(), None);
+        deliveries.acknowledged(&replica.table, SessionId(session), replica.table.applied_number(), None);
     }
     // No entry is applied, so all sessions stay due, as busy ones do.
     let entries = [(); 2].map(|()| deliveries.fold(&replica.table));

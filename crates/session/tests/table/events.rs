@@ -3,7 +3,7 @@
 
 use atomix_protocol::client::ReplyOutcome;
 use atomix_protocol::session::{Close, RaiseLevel, SessionEntry};
-use atomix_protocol::{EntryKind, Index, InstanceId, SessionId, Term, limits};
+use atomix_protocol::{EntryKind, EntryNumber, InstanceId, SessionId, Term, limits};
 use atomix_session::table::{Backlog, Effect, Event, Lookup};
 use bytes::Bytes;
 
@@ -17,7 +17,7 @@ impl Replica {
 
 /// Returns the events of an index for a session: the index of the previous ones, and the texts in order.
 pub(crate) fn texts(replica: &Replica, session: u64, index: u64) -> Option<(u64, Vec<String>)> {
-    let mut events = replica.table.events(SessionId(session), Index(index - 1));
+    let mut events = replica.table.events(SessionId(session), EntryNumber(index - 1));
     let (_, event) = events.next().filter(|(at, _)| at.0 == index)?;
     let text = |(instance, body): &(InstanceId, u32)| {
         assert_eq!(instance.0, session, "the instance is the one that was named");
@@ -39,7 +39,7 @@ fn given_up(session: u64) -> Effect {
 }
 
 pub(crate) fn awaited(replica: &Replica, index: u64) -> Vec<u64> {
-    replica.table.awaited(Index(index)).map(|session| session.0).collect()
+    replica.table.awaited(EntryNumber(index)).map(|session| session.0).collect()
 }
 
 /// Returns the kept flag, the atomic flag and the last event of the reply that ends the effects.
@@ -66,9 +66,9 @@ fn rule_e1_events_are_chained_per_session_and_merged_per_index() {
     assert_eq!(texts(&replica, 2, 7), words(6, &["c"]));
     assert_eq!(texts(&replica, 1, 8), words(6, &["d", "d"]));
     assert_eq!(texts(&replica, 2, 8), words(7, &["e"]));
-    let (_, event) = replica.table.events(SessionId(1), Index(6)).next().expect("one");
+    let (_, event) = replica.table.events(SessionId(1), EntryNumber(6)).next().expect("one");
     assert_eq!(event.bodies.len(), 1, "a body that is sent twice is kept once");
-    assert_eq!(replica.table.events(SessionId(3), Index::ZERO).count(), 0);
+    assert_eq!(replica.table.events(SessionId(3), EntryNumber::ZERO).count(), 0);
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn rule_e1_a_body_is_kept_once_for_all_sessions_and_not_with_its_command() {
     let mut replica = Replica::with_sessions(3);
     replica.command(1, "send 1,2,3 a body that all three share;send 3 a body that all three share");
     let body = |session| {
-        let (_, event) = replica.table.events(SessionId(session), Index::ZERO).next().expect("one");
+        let (_, event) = replica.table.events(SessionId(session), EntryNumber::ZERO).next().expect("one");
         assert_eq!(event.bodies.len(), 1);
         event.bodies[0].as_ptr()
     };
@@ -177,12 +177,12 @@ fn rule_e3_an_overflow_gives_a_session_up_in_its_term_only() {
     assert_eq!(reply_of(&replica.command(2, "!send 1 b")), (false, false, 0));
     assert_eq!(replica.events(1), [0; 0]);
     let info = replica.table.session(SessionId(1)).expect("open");
-    assert_eq!((info.given_up, info.event_index), (true, Index(3)));
+    assert_eq!((info.given_up, info.event_index), (true, EntryNumber(3)));
     assert_eq!(replica.table.withheld().collect::<Vec<_>>(), [SessionId(1)]);
     // Its commands are applied, but its client must not get the results, because it misses events from now
     // on.
     assert_eq!(reply_of(&replica.command(1, "do")), (false, false, u64::MAX));
-    assert_eq!(info.needed_event, Index(u64::MAX));
+    assert_eq!(info.needed_event, EntryNumber(u64::MAX));
     assert!(replica.expire(1).contains(&Effect::Ended {
         session: SessionId(1),
         reason: atomix_protocol::client::EndReason::Expired,
@@ -215,14 +215,14 @@ fn rule_e4_events_are_found_again_from_any_index_on() {
         replica.apply(&SessionEntry::Time);
     }
     let after = |index| -> Vec<u64> {
-        replica.table.events(SessionId(1), Index(index)).map(|(index, _)| index.0).collect()
+        replica.table.events(SessionId(1), EntryNumber(index)).map(|(index, _)| index.0).collect()
     };
     assert_eq!((after(0), after(3), after(4)), (vec![3, 5, 7], vec![5, 7], vec![5, 7]));
     assert_eq!((after(7), after(u64::MAX)), (vec![], vec![]));
-    let backlog = |index| replica.table.backlog(SessionId(1), Index(index));
+    let backlog = |index| replica.table.backlog(SessionId(1), EntryNumber(index));
     assert_eq!([0, 3, 4, 5, 7, 9].map(|index| backlog(index).events), [3, 2, 2, 1, 0, 0]);
     assert!(backlog(0).bytes > backlog(3).bytes && backlog(7).bytes == 0);
-    assert_eq!(replica.table.backlog(SessionId(9), Index::ZERO), Backlog::default());
+    assert_eq!(replica.table.backlog(SessionId(9), EntryNumber::ZERO), Backlog::default());
 }
 
 #[test]
@@ -330,8 +330,8 @@ fn rule_m4_outboxes_are_in_the_snapshot_and_go_on_after_it() {
     for replica in [&mut replica, &mut restored] {
         replica.time = 2_000;
     }
-    let bodies = |replica: &Replica, session| -> Vec<(Index, Event)> {
-        let events = replica.table.events(SessionId(session), Index::ZERO);
+    let bodies = |replica: &Replica, session| -> Vec<(EntryNumber, Event)> {
+        let events = replica.table.events(SessionId(session), EntryNumber::ZERO);
         events.map(|(index, event)| (index, event.clone())).collect()
     };
     let orders = ["!tell more", "send 1,2,3,4,5 all", "x"];
@@ -343,7 +343,8 @@ fn rule_m4_outboxes_are_in_the_snapshot_and_go_on_after_it() {
         for session in 1..=5 {
             assert_eq!(bodies(&restored, session), bodies(&replica, session));
             for after in 0..=replica.index().0 {
-                let backlog = |replica: &Replica| replica.table.backlog(SessionId(session), Index(after));
+                let backlog =
+                    |replica: &Replica| replica.table.backlog(SessionId(session), EntryNumber(after));
                 assert_eq!(backlog(&restored), backlog(&replica));
             }
         }
@@ -387,7 +388,7 @@ fn rule_m4_a_shared_body_is_written_once_and_shared_again() {
     assert!(bytes.len() < before + 110_000, "{} bytes more", bytes.len() - before);
     let restored = Replica::new().restored(&bytes);
     let pointer = |session| {
-        let (_, event) = restored.table.events(SessionId(session), Index::ZERO).next().expect("one");
+        let (_, event) = restored.table.events(SessionId(session), EntryNumber::ZERO).next().expect("one");
         assert_eq!(event.bodies[0].len(), 100_000);
         event.bodies[0].as_ptr()
     };

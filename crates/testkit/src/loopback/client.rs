@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use atomix_protocol::{Index, InstanceId, LocalTime, Sequence, limits};
+use atomix_protocol::{EntryNumber, InstanceId, LocalTime, Sequence, limits};
 use atomix_session::{EventSink, SessionState};
 use tokio::sync::watch;
 
@@ -19,8 +19,8 @@ pub(super) struct Client {
     pub(super) silent: bool,
     /// Whether the test paused event delivery with `Loopback::mute`.
     pub(super) is_muted: bool,
-    /// The log index of the last event that was delivered to the subscribers.
-    pub(super) delivered: Index,
+    /// The entry number of the last event that was delivered to the subscribers.
+    pub(super) delivered: EntryNumber,
     /// The subscribers, keyed by a unique number. Each receives the events of one instance.
     pub(super) sinks: BTreeMap<u64, (InstanceId, EventSink)>,
     pub(super) last_sink: u64,

@@ -1,7 +1,7 @@
 //! Handles the `Delivered` query, with which a client waits until a command's events have been delivered.
 
 use atomix_protocol::question::Delivered;
-use atomix_protocol::{Index, SessionId};
+use atomix_protocol::{EntryNumber, SessionId};
 use atomix_session::{Completion, NotDone, Outcome, SessionError};
 use tokio::sync::oneshot;
 
@@ -10,14 +10,14 @@ use super::World;
 /// A pending query that waits for the events at `index` to be delivered.
 pub(super) struct Asked {
     session: SessionId,
-    index: Index,
+    index: EntryNumber,
     answer: oneshot::Sender<Result<Outcome, SessionError>>,
 }
 
 impl World {
     /// Returns a future that completes once every session that must acknowledge the events at `index` has
     /// received them.
-    pub(super) fn await_delivery(&mut self, session: SessionId, index: Index) -> Completion {
+    pub(super) fn await_delivery(&mut self, session: SessionId, index: EntryNumber) -> Completion {
         let (answer, completion) = Completion::new();
         self.asked.push(Asked { session, index, answer });
         self.answer_delivered();
@@ -32,9 +32,10 @@ impl World {
             if self.clients[&asked.session].state.borrow().is_final() {
                 let _ = asked.answer.send(Err(SessionError::NotDone(NotDone::SessionEnded)));
             } else if self.table.awaited(asked.index).all(has_it) {
-                let _ = asked
-                    .answer
-                    .send(Ok(Outcome { index: self.table.applied().0, body: Delivered::answer() }));
+                let _ = asked.answer.send(Ok(Outcome {
+                    index: self.table.applied_number().to_application(),
+                    body: Delivered::answer(),
+                }));
             } else {
                 self.asked.push(asked);
             }

@@ -53,8 +53,8 @@ use atomix_protocol::client::ReplyOutcome;
 use atomix_protocol::oversize::ReplyTooLarge;
 use atomix_protocol::session::{Acknowledged, Close, CommandHeader, Expire, Open, SessionEntry};
 use atomix_protocol::{
-    ClientId, ClusterTime, Entry, EntryId, EntryKind, Index, LocalTime, Sequence, SessionId, SessionKey,
-    Term, limits,
+    ClientId, ClusterTime, Entry, EntryId, EntryKind, EntryNumber, Index, LocalTime, Sequence, SessionId,
+    SessionKey, Term, limits,
 };
 use atomix_session::table::{Effect, Limits, Table};
 use atomix_session::{
@@ -377,10 +377,10 @@ impl World {
                 let parts = event.parts.iter().map(|(to, body)| (*to, event.bodies[*body as usize].clone()));
                 for (instance, body) in atomix_session::marks::around(parts.collect()) {
                     let meant = client.sinks.values_mut().filter(|(meant, _)| *meant == instance);
-                    meant.for_each(|(_, sink)| sink(index, &body));
+                    meant.for_each(|(_, sink)| sink(index.to_application(), &body));
                 }
             }
-            let backlog = self.table.backlog(*session, Index::ZERO);
+            let backlog = self.table.backlog(*session, EntryNumber::ZERO);
             if backlog.events > MAX_UNACKNOWLEDGED || backlog.bytes > MAX_UNACKNOWLEDGED_BYTES {
                 let event = client.delivered;
                 let lowest_unanswered = client.sequence.next();
@@ -414,7 +414,7 @@ impl World {
             heard,
             silent: false,
             is_muted: false,
-            delivered: Index::ZERO,
+            delivered: EntryNumber::ZERO,
             sinks: BTreeMap::new(),
             last_sink: 0,
         };
@@ -453,7 +453,10 @@ impl World {
             Some(Effect::Reply { header, body, kept: false, .. })
                 if header.outcome == ReplyOutcome::Applied =>
             {
-                Ok(Outcome { index: header.index, body: ReplyTooLarge::limit(body, limits::REPLY_BYTES) })
+                Ok(Outcome {
+                    index: header.index.to_application(),
+                    body: ReplyTooLarge::limit(body, limits::REPLY_BYTES),
+                })
             }
             other => panic!("a command in sequence was not applied: {other:?}"),
         }
@@ -465,7 +468,7 @@ impl World {
         if self.now().since(LocalTime::from_millis(self.table.applied().1.0)) > MAX_QUERY_TIME_AGE {
             self.append(&SessionEntry::Time);
         }
-        let (index, time) = self.table.applied();
+        let (index, time) = (self.table.applied_number().to_application(), self.table.applied().1);
         let cx = QueryContext { index, time, session, levels: self.table.levels() };
         let answer = self.machine.query(&cx, query);
         self.query_beside(session, query, &answer);

@@ -132,7 +132,7 @@ impl World {
         // differ.
         let Some(cause) = new.registry.describe_request(session, query) else { return };
         new.unused.remove(&cause);
-        let (index, time) = new.table.applied();
+        let (index, time) = (new.table.applied_number().to_application(), new.table.applied().1);
         let cx = QueryContext { index, time, session, levels: new.table.levels() };
         if new.registry.query(&cx, query) != *answer {
             let what = new.unguarded("the answer differs");

@@ -7,7 +7,7 @@ use atomix_protocol::codec::{from_bytes, take_from_bytes, to_bytes};
 use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Operation, OperationStatus, Sharing};
 use atomix_protocol::session::{Open, SessionEntry};
 use atomix_protocol::{
-    ClientId, ClusterTime, Index, InstanceId, ResourceId, Sequence, SessionId, SessionKey,
+    ClientId, ClusterTime, EntryNumber, Index, InstanceId, ResourceId, Sequence, SessionId, SessionKey,
 };
 use atomix_session::StateMachine;
 use atomix_session::table::{Effect, Limits, Table};
@@ -92,7 +92,10 @@ impl Stage {
 
     /// Returns the bodies of the events that a session has got after an entry.
     pub(super) fn events(&self, session: SessionId, after: Index) -> impl Iterator<Item = Bytes> {
-        self.0.table.events(session, after).flat_map(|(_, event)| event.bodies.clone())
+        self.0
+            .table
+            .events(session, EntryNumber::from_application(after))
+            .flat_map(|(_, event)| event.bodies.clone())
     }
 
     pub(super) fn run(&mut self, request: &Request) -> Done {

@@ -1,7 +1,7 @@
 //! Tests random calls under random faults. Unlike in `chaos`, calls have deadlines, servers reject some of
 //! them, and sessions expire.
 
-use atomix_protocol::{Index, LocalTime};
+use atomix_protocol::{EntryNumber, LocalTime};
 use atomix_session::SessionState;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
@@ -38,8 +38,9 @@ impl Validity {
         let session = core.session().expect("opened");
         let mut tables =
             scene.world.servers.iter().filter_map(|server| Some(server.engine.as_ref()?.table()));
-        self.has_ended |=
-            tables.any(|table| table.applied().0 >= Index(session.0) && table.session(session).is_none());
+        self.has_ended |= tables.any(|table| {
+            table.applied_number() >= EntryNumber(session.0) && table.session(session).is_none()
+        });
         assert!(core.valid_until() >= self.until, "the validity moves back");
         self.until = core.valid_until();
         let is_valid = scene.world.now < self.until;

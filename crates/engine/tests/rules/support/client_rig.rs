@@ -8,7 +8,7 @@ use std::time::Duration;
 use atomix_engine::{Input, Options, Output};
 use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, KeepAlive, OpenSession, ReplyOutcome};
 use atomix_protocol::session::{CommandHeader, SessionEntry};
-use atomix_protocol::{ClientId, Index, LinkId, Sequence, SessionId};
+use atomix_protocol::{ClientId, EntryNumber, Index, LinkId, Sequence, SessionId};
 use bytes::Bytes;
 
 use crate::support::disk::Disk;
@@ -108,7 +108,7 @@ impl ClientRig {
     pub(crate) fn attach(&mut self, user: &mut User, last_event: u64) {
         user.link = self.server.greeted_by(client(None));
         let session = user.session;
-        let last_event = Index(last_event);
+        let last_event = EntryNumber(last_event);
         self.ask(
             user.link,
             ClientRequest::Attach(Attach { session, key: KEY, last_event, read_only: false }),
@@ -123,25 +123,26 @@ impl ClientRig {
         self.command_having(user, sequence, 0, body)
     }
 
-    /// Sends a command together with the last event that the client has. Returns the last index.
+    /// Sends a command together with the last event that the client has. Returns the number of the last
+    /// entry.
     pub(crate) fn command_having(&mut self, user: User, sequence: u64, event: u64, body: &str) -> u64 {
         let header = CommandHeader {
             session: user.session,
             sequence: Sequence(sequence),
             lowest_unanswered: Sequence(sequence.saturating_sub(100)),
-            acknowledged_event: Index(event),
+            acknowledged_event: EntryNumber(event),
         };
         let entry = SessionEntry::Command(header, Bytes::copy_from_slice(body.as_bytes()));
         self.ask(user.link, ClientRequest::Command(entry.encode()));
-        self.last_index()
+        self.server.engine.table().number_of(Index(self.last_index())).0
     }
 
     pub(crate) fn acknowledge(&mut self, user: User, event: u64) {
-        self.ask(user.link, ClientRequest::Acknowledge { event: Index(event) });
+        self.ask(user.link, ClientRequest::Acknowledge { event: EntryNumber(event) });
     }
 
     pub(crate) fn keep_alive(&mut self, user: User, contact: u64, event: u64) {
-        let acknowledged_event = Index(event);
+        let acknowledged_event = EntryNumber(event);
         let lowest_unanswered = Sequence::ZERO;
         self.ask(
             user.link,
@@ -157,10 +158,10 @@ impl ClientRig {
         *self.server.engine.stats()
     }
 
-    /// Indexes of the events in a session's outbox.
+    /// Entry numbers of the events in a session's outbox.
     pub(crate) fn outbox(&self, user: User) -> Vec<u64> {
         let table = self.server.engine.table();
-        table.events(user.session, Index::ZERO).map(|(index, _)| index.0).collect()
+        table.events(user.session, EntryNumber::ZERO).map(|(index, _)| index.0).collect()
     }
 
     pub(crate) fn is_open(&self, user: User) -> bool {

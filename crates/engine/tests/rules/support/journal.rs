@@ -1,6 +1,7 @@
 //! A state machine that records every command in the order in which it was applied.
 
 use atomix_protocol::envelope::Envelope;
+use atomix_protocol::feature::Feature;
 use atomix_protocol::{ClusterTime, Index, InstanceId, SessionId};
 use atomix_session::{
     Context, KindLevel, Levels, QueryContext, RestoreError, Slice, SnapshotSource, StateMachine, TimerId,
@@ -106,6 +107,11 @@ impl StateMachine for Journal {
 
     fn kinds(&self) -> Vec<KindLevel> {
         self.kinds.clone()
+    }
+
+    /// A new cluster skips its numbers just before it enables the first level that isn't a feature (L33).
+    fn further_levels(&self) -> Vec<KindLevel> {
+        [Feature::Skips.name(), "journal"].map(|kind| KindLevel { kind: kind.into(), level: 1 }).into()
     }
 
     fn timed_operation(&self, _session: SessionId, command: &Bytes) -> Option<(&'static str, u16)> {

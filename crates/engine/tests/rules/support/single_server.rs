@@ -8,13 +8,18 @@ use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Hello, Role};
 use atomix_protocol::session::{CommandHeader, SessionEntry};
 use atomix_protocol::{
-    Address, BootNonce, ClientId, ClusterId, Configuration, GroupId, Identity, Incarnation, Index, LinkId,
-    LocalTime, Member, MemberKind, Sequence, ServerId, SessionId, SessionKey,
+    Address, BootNonce, ClientId, ClusterId, Configuration, EntryNumber, GroupId, Identity, Incarnation,
+    LinkId, LocalTime, Member, MemberKind, Sequence, ServerId, SessionId, SessionKey,
 };
 use bytes::Bytes;
 
 use crate::support::journal::Journal;
 
+/// The number that every new cluster skips past, so that a mix-up of numbers and log indexes fails a test.
+const SKIPPED: u64 = 5_000_000_000;
+/// A wall clock that stands for [`SKIPPED`] throughout a test.
+pub(crate) const STOPPED_CLOCK: Option<(EntryNumber, LocalTime)> =
+    Some((EntryNumber(SKIPPED), LocalTime(u64::MAX)));
 pub(crate) const CLUSTER: ClusterId = ClusterId(7);
 pub(crate) const KEY: SessionKey = SessionKey(6);
 
@@ -92,6 +97,7 @@ impl SingleServer {
         options.boot_nonce = BootNonce(1);
         options.fresh_cluster = CLUSTER;
         options.fresh_incarnation = incarnation(1);
+        options.clock_number = STOPPED_CLOCK;
         change(&mut options);
         let now = LocalTime::from_millis(1);
         let loader = StateLoader::new(Box::new(Journal::default()));
@@ -232,7 +238,7 @@ pub(crate) fn header(session: SessionId, sequence: u64) -> CommandHeader {
         session,
         sequence: Sequence(sequence),
         lowest_unanswered: Sequence(1),
-        acknowledged_event: Index::ZERO,
+        acknowledged_event: EntryNumber::ZERO,
     }
 }
 

@@ -207,6 +207,7 @@ impl World {
         options.fresh_cluster = ClusterId(cluster);
         options.boot_nonce = BootNonce(nonce as u64);
         options.seed = nonce as u64;
+        options.clock_number = super::single_server::STOPPED_CLOCK;
         (self.options)(&mut options);
         let recovered: Recovered = server.disk.recover();
         let machine =

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use atomix_protocol::client::Consistency;
 use atomix_protocol::envelope::Sharing;
 use atomix_protocol::question::Delivered;
-use atomix_protocol::{Index, InstanceId, ResourceId, Sequence};
+use atomix_protocol::{EntryNumber, Index, InstanceId, ResourceId, Sequence};
 use atomix_session::{Guard, GuardOrigin, NotDone, Session, Subscription};
 use bytes::Bytes;
 
@@ -380,7 +380,7 @@ impl<R: Resource> Handle<R> {
     /// Waits until this client has received the events of all commands that completed before this call.
     pub fn synchronize(&self) -> impl Future<Output = Result<(), ResourceError>> + Send + use<R> {
         self.in_open_session(|present| {
-            let query = Delivered { index: Index::ZERO }.encode();
+            let query = Delivered { index: EntryNumber::ZERO }.encode();
             let answer =
                 present.session().query(query, Consistency::Linearizable).of(present.untyped.client.clone());
             async move { Ok(answer.await.map(drop)?) }

@@ -5,9 +5,9 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use atomix_protocol::Index;
 use atomix_protocol::client::Consistency;
 use atomix_protocol::question::Delivered;
+use atomix_protocol::{EntryNumber, Index};
 use atomix_session::{
     CallKind, Completion, NotDone, Outcome, RecoveringSession, Session, SessionError, Subscription,
 };
@@ -192,7 +192,10 @@ pub(crate) async fn delivered(
 ) -> Result<(), ResourceError> {
     let mut backoff = Backoff::default();
     loop {
-        let query = session.query(Delivered { index }.encode(), Consistency::Linearizable);
+        let query = session.query(
+            Delivered { index: EntryNumber::from_application(index) }.encode(),
+            Consistency::Linearizable,
+        );
         match query.of(client.clone()).await {
             Ok(outcome) if outcome.body == Delivered::answer() => return Ok(()),
             Ok(_) => {

@@ -6,7 +6,7 @@ use std::cell::Cell;
 use atomix_protocol::access::{AccessToken, Right};
 use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Operation, Sharing};
 use atomix_protocol::missing_right::MissingRight;
-use atomix_protocol::{Index, InstanceId, ResourceId, SessionId, codec};
+use atomix_protocol::{EntryNumber, InstanceId, ResourceId, SessionId, codec};
 use atomix_session::{Access, Action, Scope, Usage};
 use bytes::Bytes;
 
@@ -212,8 +212,9 @@ impl Registry {
 }
 
 impl Access for Registry {
-    fn version(&self) -> Index {
-        self.permissions().map_or(Index::ZERO, |permissions| permissions.changed)
+    fn version(&self) -> EntryNumber {
+        self.permissions()
+            .map_or(EntryNumber::ZERO, |permissions| EntryNumber::from_application(permissions.changed))
     }
 
     fn has_rules(&self) -> bool {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use atomix_protocol::comparison::Page;
 use atomix_protocol::digest::{DIGESTS, Digest, DigestKey, Part, Stop};
-use atomix_protocol::{ClusterTime, Index, ResourceId, Term};
+use atomix_protocol::{ClusterTime, EntryNumber, Index, ResourceId, Term};
 use atomix_session::{Context as EntryContext, Digests};
 use imbl::{OrdMap, OrdSet};
 
@@ -53,11 +53,12 @@ impl Digester {
 
     /// Hashes the effects of an entry on a resource.
     pub(crate) fn note_effects(&mut self, index: Index, resource: ResourceId, effects: &[u8]) {
-        self.note(DigestKey { index, resource, part: Part::Effects }, crc32c::crc32c(effects));
+        self.note(index, resource, Part::Effects, crc32c::crc32c(effects));
     }
 
     /// Adds a hash. If one log entry makes several calls to a resource, their hashes are combined.
-    fn note(&mut self, key: DigestKey, hash: u32) {
+    fn note(&mut self, index: Index, resource: ResourceId, part: Part, hash: u32) {
+        let key = DigestKey { index: EntryNumber::from_application(index), resource, part };
         self.made.entry(key).and_modify(|all| *all = all.rotate_left(1) ^ hash).or_insert(hash);
         // Never drop a hash that belongs to the current log entry. If the entry made another call to that
         // resource, the combined hash would cover only some of its calls.
@@ -75,7 +76,7 @@ impl Digester {
         }
         let mut buffer = [0; SMALL];
         if let Ok(Ok(length)) = guarded(|| machine.write_into(&mut buffer)) {
-            self.note(DigestKey { index, resource, part: Part::State }, crc32c::crc32c(&buffer[..length]));
+            self.note(index, resource, Part::State, crc32c::crc32c(&buffer[..length]));
         } else {
             // The state is too large or can't be encoded. The next snapshot reports an encoding failure.
             self.large.insert(resource);
@@ -135,7 +136,7 @@ impl Digests for Registry {
                 // servers, then this build ran the same call without panicking, so our state may differ from
                 // theirs.
                 self.state.digester.is_wrong |= since.is_some();
-                self.state.stop(cx, *resource, *since, true, reason.clone());
+                self.state.stop(cx, *resource, since.map(EntryNumber::to_application), true, reason.clone());
             }
         }
     }
@@ -144,30 +145,31 @@ impl Digests for Registry {
         let stopped = self.state.stopped.iter().filter(|(_, stopped)| !stopped.is_logged);
         let stop = stopped.map(|(resource, StopRecord { since, reason, .. })| Stop {
             resource: *resource,
-            since: *since,
+            since: since.map(EntryNumber::from_application),
             reason: reason.clone(),
             decided_in: Term::ZERO,
         });
         stop.collect()
     }
 
-    fn last_panic(&self) -> Index {
+    fn last_panic(&self) -> EntryNumber {
         // This method is called often, and there is almost never a stopped resource.
         if self.state.stopped.is_empty() {
-            return Index::ZERO;
+            return EntryNumber::ZERO;
         }
-        self.state.stopped.values().filter_map(|stopped| stopped.since).max().unwrap_or_default()
+        let panics = self.state.stopped.values().filter_map(|stopped| stopped.since);
+        EntryNumber::from_application(panics.max().unwrap_or_default())
     }
 
     fn is_wrong(&self) -> bool {
         self.state.digester.is_wrong
     }
 
-    fn has_run_since(&self, resource: ResourceId, index: Index) -> bool {
+    fn has_run_since(&self, resource: ResourceId, number: EntryNumber) -> bool {
         let State { resources, stopped, digester, .. } = &self.state;
         resources.contains_key(&resource)
             && !stopped.contains_key(&resource)
-            && digester.resumed.get(&resource).is_none_or(|resumed| *resumed <= index)
+            && digester.resumed.get(&resource).is_none_or(|resumed| *resumed <= number.to_application())
     }
 
     fn checksums(&self, first: ResourceId) -> Option<Box<dyn FnOnce() -> Page + Send>> {
@@ -304,7 +306,7 @@ mod tests {
         assert_eq!(registry.unlogged_stops().len(), usize::from(!is_mended));
         let stop = Stop {
             resource: ResourceId(1),
-            since: Some(Index(2)),
+            since: Some(EntryNumber(2)),
             reason: "it broke".into(),
             decided_in: Term(1),
         };
@@ -320,9 +322,9 @@ mod tests {
     fn m5_a_later_program_stops_where_the_log_says_and_knows_that_its_state_is_wrong() {
         for is_mended in [false, true] {
             let registry = replay(is_mended);
-            assert_eq!((registry.last_panic(), registry.unlogged_stops()), (Index(2), vec![]));
+            assert_eq!((registry.last_panic(), registry.unlogged_stops()), (EntryNumber(2), vec![]));
             assert_eq!(registry.is_wrong(), is_mended);
-            assert!(!registry.has_run_since(ResourceId(1), Index(2)));
+            assert!(!registry.has_run_since(ResourceId(1), EntryNumber(2)));
         }
     }
 }

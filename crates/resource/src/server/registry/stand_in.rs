@@ -5,7 +5,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use atomix_protocol::{Index, ResourceId};
+use atomix_protocol::{EntryNumber, Index, ResourceId};
 use atomix_session::{Access, Context as EntryContext, StandIn};
 use bytes::Bytes;
 
@@ -95,7 +95,8 @@ impl StandIn for RegistryStandIn {
         Some(&self.rules)
     }
 
-    fn last_call(&self, index: Index) -> Option<(String, String)> {
+    fn last_call(&self, number: EntryNumber) -> Option<(String, String)> {
+        let index = number.to_application();
         let entered = self.last_call.lock().clone().filter(|entered| entered.index == index)?;
         let named = |what: &str, number: u16| {
             let mut names = self.rules.kinds.get(entered.kind).into_iter().flat_map(|kind| kind.names);

@@ -5,7 +5,7 @@
 //! the same requests each time, it would never make progress. After repeated closings, it therefore sends
 //! those requests one at a time, and eventually gives up on a request that still breaks every connection.
 
-use atomix_protocol::{Index, LinkId, LocalTime, Sequence};
+use atomix_protocol::{EntryNumber, LinkId, LocalTime, Sequence};
 
 use super::Core;
 use crate::client::outcome::{NotDone, SessionError};
@@ -91,7 +91,7 @@ impl Core {
         // the queries aren't the only possible cause.
         let is_only_cause = self.sole_command().is_none();
         if let Some(number) = self.queries.count_closing(link, is_only_cause, limit) {
-            self.end_query(now, number, Err(SessionError::NotDone(NotDone::AnswerLost)), Index::ZERO);
+            self.end_query(now, number, Err(SessionError::NotDone(NotDone::AnswerLost)), EntryNumber::ZERO);
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Delivers each event exactly once and in order, detects missing events, and sends acknowledgments (E4).
 //!
-//! All of a session's events from one log entry arrive together, and are identified by that entry's index.
+//! All of a session's events from one log entry arrive together, and are identified by that entry's number.
 
 use atomix_protocol::client::{ClientRequest, EventHeader};
 use atomix_protocol::codec::Frame;
-use atomix_protocol::{Index, InstanceId, LocalTime};
+use atomix_protocol::{EntryNumber, InstanceId, LocalTime};
 use bytes::Bytes;
 
 use super::connection::LinkRole;
@@ -18,7 +18,8 @@ const UNACKNOWLEDGED_EVENTS: u64 = 64;
 /// The client also sends an acknowledgment after delivering this many bytes of events.
 const UNACKNOWLEDGED_BYTES: usize = 64 << 10;
 
-/// How an incoming event relates to the last delivered one. Each event carries the index of its predecessor.
+/// How an incoming event relates to the last delivered one. Each event carries the entry number of its
+/// predecessor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Arrival {
     /// The event directly follows the last delivered one.
@@ -34,9 +35,9 @@ enum Arrival {
 /// The client's position in the session's stream of events.
 #[derive(Debug, Default)]
 pub(super) struct Sequencer {
-    /// The index of the last delivered event, or zero if there is none. All earlier events of the session
-    /// were delivered exactly once.
-    last: Index,
+    /// The entry number of the last delivered event, or zero if there is none. All earlier events of the
+    /// session were delivered exactly once.
+    last: EntryNumber,
     /// Whether the client already reconnected because of a gap after `last`.
     attached_again: bool,
     deduplicated: u64,
@@ -49,15 +50,15 @@ pub(super) struct Sequencer {
 }
 
 impl Sequencer {
-    /// Returns the index of the last delivered event. The client sends it when attaching, so that the leader
-    /// resumes from there.
-    pub(super) fn last(&self) -> Index {
+    /// Returns the entry number of the last delivered event. The client sends it when attaching, so that the
+    /// leader resumes from there.
+    pub(super) fn last(&self) -> EntryNumber {
         self.last
     }
 
-    /// Returns the index up to which events can be acknowledged. The client acknowledges an event as soon as
-    /// it is delivered to the sinks, without waiting for the application to read it (E3).
-    pub(super) fn acknowledged(&self) -> Index {
+    /// Returns the entry number up to which events can be acknowledged. The client acknowledges an event as
+    /// soon as it is delivered to the sinks, without waiting for the application to read it (E3).
+    pub(super) fn acknowledged(&self) -> EntryNumber {
         self.last
     }
 
@@ -125,7 +126,7 @@ impl Core {
             Arrival::Next => {
                 let index = header.index;
                 for (instance, body) in parts {
-                    self.outputs.push(Output::Event { instance, index, body });
+                    self.outputs.push(Output::Event { instance, index: index.to_application(), body });
                 }
                 self.seen = self.seen.max(index);
                 self.delivered = self.delivered.max(index);

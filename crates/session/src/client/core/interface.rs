@@ -80,7 +80,7 @@ pub enum Output {
     Event {
         /// The resource instance that the event is for.
         instance: InstanceId,
-        /// The log index at which the event was published.
+        /// The entry number at which the event was published.
         index: Index,
         /// The body of the event.
         body: Bytes,

@@ -48,7 +48,7 @@ use atomix_protocol::access::Denial;
 use atomix_protocol::client::{Consistency, Leadership};
 use atomix_protocol::envelope::Envelope;
 use atomix_protocol::missing_right::MissingRight;
-use atomix_protocol::{Address, ClusterId, Index, LocalTime, Sequence, SessionId};
+use atomix_protocol::{Address, ClusterId, EntryNumber, LocalTime, Sequence, SessionId};
 use bytes::Bytes;
 
 use self::closings::Closings;
@@ -136,15 +136,15 @@ pub struct Core {
     /// The last server that said it isn't the leader, and the leader that it named. Only used in errors.
     last_redirect: Option<(Address, Option<Address>)>,
     status_wanted: bool,
-    /// The highest log index seen in a response or event. Once the session is open, this is at least the
+    /// The highest entry number seen in a response or event. Once the session is open, this is at least the
     /// session's ID (Q1).
-    seen: Index,
+    seen: EntryNumber,
     /// The newest leadership that a server reported. The client presents it when it connects, so that the
     /// servers can detect that they lost history (S12).
     leadership: Option<Leadership>,
-    /// The highest log index of any result or event that was passed to the driver. No older query result may
-    /// be reported after it (Q2).
-    delivered: Index,
+    /// The highest entry number of any result or event that was passed to the driver. No older query result
+    /// may be reported after it (Q2).
+    delivered: EntryNumber,
     outputs: Vec<Output>,
 }
 
@@ -210,9 +210,9 @@ impl Core {
             missing_right: None,
             last_redirect: None,
             status_wanted: false,
-            seen: Index::ZERO,
+            seen: EntryNumber::ZERO,
             leadership: None,
-            delivered: Index::ZERO,
+            delivered: EntryNumber::ZERO,
             outputs: Vec::new(),
             options,
         };

@@ -9,7 +9,7 @@ use atomix_protocol::client::{
 };
 use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::text::brief;
-use atomix_protocol::{Index, LinkId, LocalTime, Sequence, SessionId};
+use atomix_protocol::{EntryNumber, LinkId, LocalTime, Sequence, SessionId};
 use bytes::Bytes;
 
 use super::closings::GIVE_UP_REJECTED;
@@ -40,7 +40,12 @@ impl Core {
                 true,
             ) => {
                 if let Some(number) = self.queries.sent_on(id, ticket) {
-                    self.end_query(now, number, Err(SessionError::NotDone(NotDone::Forbidden)), Index::ZERO);
+                    self.end_query(
+                        now,
+                        number,
+                        Err(SessionError::NotDone(NotDone::Forbidden)),
+                        EntryNumber::ZERO,
+                    );
                 }
             }
             (ClientResponse::NotAnswered { ticket, reason }, _, true) => {
@@ -167,8 +172,8 @@ impl Core {
             return;
         }
         self.session = Some(opened.session);
-        // A session's ID is the log index of the entry that opened it.
-        self.seen = self.seen.max(Index(opened.session.0));
+        // A session's ID is the number of the entry that opened it.
+        self.seen = self.seen.max(EntryNumber(opened.session.0));
         self.outputs.push(Output::Opened(opened.session));
         self.on_main_link_bound(now, opened.timeout_ms);
     }
@@ -179,7 +184,7 @@ impl Core {
         let result = match header.outcome {
             ReplyOutcome::Applied => {
                 self.throttled_since = None;
-                Ok(Outcome { index: header.index, body })
+                Ok(Outcome { index: header.index.to_application(), body })
             }
             ReplyOutcome::ReplyGone => Err(SessionError::Unknown(
                 "the command was applied, but the servers no longer have its reply".into(),
@@ -260,7 +265,12 @@ impl Core {
 
     fn on_answer(&mut self, now: LocalTime, link: LinkId, header: AnswerHeader, body: Bytes) {
         if let Some(number) = self.queries.sent_on(link, header.ticket) {
-            self.end_query(now, number, Ok(Outcome { index: header.index, body }), header.event_index);
+            self.end_query(
+                now,
+                number,
+                Ok(Outcome { index: header.index.to_application(), body }),
+                header.event_index,
+            );
         }
     }
 }

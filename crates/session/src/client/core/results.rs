@@ -4,20 +4,20 @@
 //! or be retried. A result then waits for those of earlier calls on the same instance, but never beyond its
 //! own deadline.
 
-use atomix_protocol::{Index, LocalTime, Sequence};
+use atomix_protocol::{EntryNumber, LocalTime, Sequence};
 
 use super::window::{Ending, Stream};
 use super::{Core, Output};
 use crate::client::outcome::{NotDone, Outcome, SessionError};
 
 impl Core {
-    /// Records the result of a command, to be reported after the event at index `event` is delivered.
+    /// Records the result of a command, to be reported after the event at entry number `event` is delivered.
     pub(super) fn end_command(
         &mut self,
         now: LocalTime,
         sequence: Sequence,
         result: Result<Outcome, SessionError>,
-        event: Index,
+        event: EntryNumber,
     ) {
         let was_sole = self.sole_command() == Some(sequence);
         if let Some(stream) = self.window.answer(sequence, result, event) {
@@ -29,14 +29,14 @@ impl Core {
         }
     }
 
-    /// Records the result of a query, to be reported after the event at index `event` is delivered. That
-    /// event may not have arrived yet if the read connection is ahead of the main connection.
+    /// Records the result of a query, to be reported after the event at entry number `event` is delivered.
+    /// That event may not have arrived yet if the read connection is ahead of the main connection.
     pub(super) fn end_query(
         &mut self,
         now: LocalTime,
         number: u64,
         result: Result<Outcome, SessionError>,
-        event: Index,
+        event: EntryNumber,
     ) {
         self.queries.answer(number, event, result);
         if event > self.events.last() {
@@ -56,7 +56,7 @@ impl Core {
 
     /// Reports the results that were waiting for the events that have now been delivered.
     ///
-    /// Queries go first. A command's result may have a higher log index, and once that is reported, older
+    /// Queries go first. A command's result may have a higher entry number, and once that is reported, older
     /// query results have to be discarded (Q2).
     pub(super) fn report_after_events(&mut self, now: LocalTime) {
         let through = self.events.last();
@@ -147,6 +147,7 @@ impl Core {
     fn report_answer(&mut self, now: LocalTime, number: u64) -> bool {
         let Some(result) = self.queries.result(number, self.events.last()) else { return false };
         if let Ok(Outcome { index, .. }) = *result {
+            let index = EntryNumber::from_application(index);
             if index < self.delivered {
                 self.queries.retry_at_leader(now, number);
                 self.avoid_reader(now);
@@ -162,9 +163,9 @@ impl Core {
     }
 }
 
-fn complete(outputs: &mut Vec<Output>, delivered: &mut Index, (sequence, result): Ending) {
+fn complete(outputs: &mut Vec<Output>, delivered: &mut EntryNumber, (sequence, result): Ending) {
     if let Ok(outcome) = &result {
-        *delivered = outcome.index.max(*delivered);
+        *delivered = EntryNumber::from_application(outcome.index).max(*delivered);
     }
     outputs.push(Output::Completed(sequence, result));
 }

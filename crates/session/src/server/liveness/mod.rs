@@ -7,7 +7,7 @@ mod storm;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use atomix_protocol::{Index, LocalTime, Round, SessionId};
+use atomix_protocol::{EntryNumber, LocalTime, Round, SessionId};
 
 use self::storm::Storm;
 
@@ -97,9 +97,9 @@ struct KeepAlive {
     /// later round can confirm the keep-alive.
     round: Round,
     /// This keep-alive isn't confirmed until the client acknowledges its urgent events (those that require an
-    /// immediate acknowledgment) up to this index. Later events don't count, so a steady stream of events
-    /// can't delay the confirmation forever.
-    events: Index,
+    /// immediate acknowledgment) up to this entry number. Later events don't count, so a steady stream of
+    /// events can't delay the confirmation forever.
+    events: EntryNumber,
 }
 
 /// The state of a session that its client's messages no longer keep alive.
@@ -113,9 +113,9 @@ struct Withholding {
     since: LocalTime,
     /// Whether the leader has heard from the client after the time in `since`.
     seen: bool,
-    /// The range of log indexes in which the session may have unacknowledged urgent events. `None` if the
+    /// The range of entry numbers in which the session may have unacknowledged urgent events. `None` if the
     /// session was abandoned, in which case it expires even if the client acknowledges them.
-    events: Option<(Index, Index)>,
+    events: Option<(EntryNumber, EntryNumber)>,
 }
 
 impl SessionContacts {
@@ -266,7 +266,7 @@ impl Liveness {
             let events = match &mut record.withheld {
                 None => {
                     record.last_contact = now;
-                    Some(Index::ZERO)
+                    Some(EntryNumber::ZERO)
                 }
                 Some(withheld) => {
                     withheld.seen = true;
@@ -308,15 +308,21 @@ impl Liveness {
 
     /// Records which events a session must acknowledge immediately but hasn't acknowledged yet.
     ///
-    /// `first` is the index of the first such event, if any, and `applied` is the index of the last applied
-    /// entry. The leader must call this method after each such event and after each acknowledgment.
+    /// `first` is the entry number of the first such event, if any, and `applied` is the number of the last
+    /// applied entry. The leader must call this method after each such event and after each acknowledgment.
     ///
     /// While an acknowledgment is outstanding, the session's contacts don't extend its lifetime, and each
     /// keep-alive is only confirmed once the client has acknowledged the events that preceded it.
     /// Acknowledging `first` does count as a contact, so a client that stays in contact gets one session
     /// timeout for each event.
     // Implements E6 of protocol/events.md.
-    pub fn await_events(&mut self, now: LocalTime, session: SessionId, first: Option<Index>, applied: Index) {
+    pub fn await_events(
+        &mut self,
+        now: LocalTime,
+        session: SessionId,
+        first: Option<EntryNumber>,
+        applied: EntryNumber,
+    ) {
         let Some(now) = self.read_clock(now) else {
             return;
         };

@@ -66,8 +66,8 @@ mod tests {
 
     use super::*;
 
-    /// Reconnects at this interval, at a leader with this share of backlog. Returns the start of the timeout of a
-    /// session that has been silent since the first reconnect.
+    /// Reconnects at this interval, at a leader with this share of backlog. Returns the start of the timeout
+    /// of a session that has been silent since the first reconnect.
     fn run(storm: &mut Storm, millis: Range<u64>, interval: u64, busy: f64) -> u64 {
         for now in millis.clone().step_by(interval as usize) {
             storm.backlogged(Duration::from_millis(interval).mul_f64(busy));

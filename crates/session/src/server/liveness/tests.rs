@@ -43,7 +43,7 @@ fn s7_an_election_gives_everybody_a_full_timeout() {
     assert_eq!(run(&mut liveness, 900, 2_000), [(1_900, ONE)]);
     liveness.deposed();
     liveness.opened(at(2_000), TWO, TIMEOUT);
-    liveness.await_events(at(2_000), ONE, Some(Index(7)), Index(7));
+    liveness.await_events(at(2_000), ONE, Some(EntryNumber(7)), EntryNumber(7));
     assert_eq!(run(&mut liveness, 2_000, 9_000), []);
 }
 
@@ -201,12 +201,12 @@ fn e3_the_contacts_of_a_session_that_was_given_up_are_neither_heard_nor_confirme
 #[test]
 fn e6_contacts_count_again_once_it_has_acknowledged() {
     let mut liveness = elected(&[ONE]);
-    liveness.await_events(at(0), ONE, Some(Index(7)), Index(7));
+    liveness.await_events(at(0), ONE, Some(EntryNumber(7)), EntryNumber(7));
     assert_eq!(talk(&mut liveness, 0, 900), (vec![], vec![]));
-    liveness.await_events(at(900), ONE, None, Index(7));
+    liveness.await_events(at(900), ONE, None, EntryNumber(7));
     let (due, confirmed) = talk(&mut liveness, 950, 1_100);
     assert_eq!((due, confirmed), (vec![], vec![950, 1_000, 1_050, 1_100]));
-    liveness.await_events(at(1_150), ONE, None, Index(7));
+    liveness.await_events(at(1_150), ONE, None, EntryNumber(7));
     assert_eq!(run(&mut liveness, 1_150, 5_000), [(2_100, ONE)], "that was no contact");
 }
 
@@ -215,11 +215,11 @@ fn e6_a_session_that_is_gone_anyway_is_due_when_it_would_have_been() {
     let mut liveness = elected(&[ONE, TWO]);
     liveness.contact(at(0), TWO, None, Round(1));
     run(&mut liveness, 0, 800);
-    liveness.await_events(at(800), ONE, Some(Index(7)), Index(7));
-    liveness.await_events(at(800), TWO, Some(Index(7)), Index(7));
+    liveness.await_events(at(800), ONE, Some(EntryNumber(7)), EntryNumber(7));
+    liveness.await_events(at(800), TWO, Some(EntryNumber(7)), EntryNumber(7));
     liveness.contact(at(850), TWO, None, Round(1));
     assert_eq!(run(&mut liveness, 850, 5_000), [(1_000, ONE), (1_800, TWO)]);
-    liveness.await_events(at(5_000), TWO, None, Index(7));
+    liveness.await_events(at(5_000), TWO, None, EntryNumber(7));
     assert_eq!(run(&mut liveness, 5_050, 9_000), [], "its expiry is in the log");
 }
 
@@ -227,13 +227,13 @@ fn e6_a_session_that_is_gone_anyway_is_due_when_it_would_have_been() {
 fn e6_a_keep_alive_waits_only_for_the_events_before_it() {
     let mut liveness = elected(&[ONE]);
     liveness.contact(at(0), ONE, Some(1), Round(1));
-    liveness.await_events(at(1), ONE, Some(Index(7)), Index(7));
+    liveness.await_events(at(1), ONE, Some(EntryNumber(7)), EntryNumber(7));
     liveness.contact(at(2), ONE, Some(2), Round(1));
-    liveness.await_events(at(3), ONE, Some(Index(7)), Index(8));
+    liveness.await_events(at(3), ONE, Some(EntryNumber(7)), EntryNumber(8));
     liveness.contact(at(4), ONE, Some(3), Round(1));
     assert_eq!(liveness.confirmed(Round(2)), [(ONE, 1)]);
     assert_eq!(liveness.confirmed(Round(3)), []);
-    liveness.await_events(at(5), ONE, Some(Index(8)), Index(8));
+    liveness.await_events(at(5), ONE, Some(EntryNumber(8)), EntryNumber(8));
     assert_eq!(liveness.confirmed(Round(4)), [(ONE, 2)]);
     // The client never acknowledges the second event. Its session outlasts the last confirmed keep-alive.
     assert_eq!(talk(&mut liveness, 50, 3_000), (vec![(1_050, ONE)], vec![]));
@@ -245,7 +245,7 @@ fn e6_a_session_that_always_owes_an_event_has_each_keep_alive_confirmed() {
     for step in 1..=100 {
         let now = at(50 * step);
         // The client is always three events behind.
-        liveness.await_events(now, ONE, Some(Index(step)), Index(step + 2));
+        liveness.await_events(now, ONE, Some(EntryNumber(step)), EntryNumber(step + 2));
         liveness.contact(now, ONE, Some(step), Round(step));
         let expected = Vec::from_iter((step > 3).then(|| (ONE, step - 3)));
         assert_eq!((liveness.confirmed(Round(step + 1)), liveness.due(now)), (expected, vec![]));

@@ -244,7 +244,7 @@ impl Table {
     /// for that.
     ///
     /// The session stays open for now if it sent the current command. The same applies if this entry already
-    /// started an unfinished cleanup, because `cleaning` holds only one session per index.
+    /// started an unfinished cleanup, because `cleaning` holds only one session per entry number.
     fn end_delegated(
         &mut self,
         sender: Option<SessionId>,
@@ -277,7 +277,7 @@ impl Table {
 
     fn context(&mut self, session: Option<SessionId>, sequence: Sequence) -> Context<'_> {
         let State { index, time, levels, timers, sessions, .. } = &mut self.state;
-        Context::new(*index, *time, session, sequence, levels, timers, &mut self.published)
+        Context::new(index.to_application(), *time, session, sequence, levels, timers, &mut self.published)
             .with_outboxes(sessions)
             .with_interventions(&mut self.interventions)
     }

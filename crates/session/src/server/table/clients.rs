@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use atomix_protocol::introduction::Description;
 use atomix_protocol::overview::{ClientInfo, Elapsed};
-use atomix_protocol::{ClusterTime, Entry, EntryKind, Index, SessionId, codec};
+use atomix_protocol::{ClusterTime, Entry, EntryKind, EntryNumber, SessionId, codec};
 use bytes::Bytes;
 
 use super::timeline::Timeline;
@@ -82,7 +82,7 @@ impl Table {
 
     /// Returns the cluster time that passed between the applied entry at `index` and `now`.
     #[must_use]
-    pub fn elapsed(&self, index: Index, now: ClusterTime) -> Elapsed {
+    pub fn elapsed(&self, index: EntryNumber, now: ClusterTime) -> Elapsed {
         self.state.timeline.elapsed(index, now)
     }
 }

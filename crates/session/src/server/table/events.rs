@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use atomix_protocol::overview::ClientInfo;
 use atomix_protocol::session::{Acknowledged, Overflow};
-use atomix_protocol::{Index, Sequence, SessionId, Term};
+use atomix_protocol::{EntryNumber, Sequence, SessionId, Term};
 use imbl::OrdMap;
 
 use super::clients::client_info;
@@ -19,9 +19,13 @@ use crate::server::levels::EVENT_ROOM;
 use crate::server::state_machine::Outboxes;
 
 impl Table {
-    /// Returns a session's events after the given index in order, except for those that were already
+    /// Returns a session's events after the given entry number in order, except for those that were already
     /// acknowledged in the log and removed.
-    pub fn events(&self, session: SessionId, after: Index) -> impl Iterator<Item = (Index, &Event)> + '_ {
+    pub fn events(
+        &self,
+        session: SessionId,
+        after: EntryNumber,
+    ) -> impl Iterator<Item = (EntryNumber, &Event)> + '_ {
         let events = self.outbox(session).into_iter().flat_map(move |outbox| outbox.behind(after));
         events.map(|stored| (stored.index, stored.event()))
     }
@@ -30,11 +34,11 @@ impl Table {
         self.state.sessions.get(&session).map(|record| &record.outbox)
     }
 
-    /// Returns the number and size of the events that are stored for a session after the given index.
+    /// Returns the number and size of the events that are stored for a session after the given entry number.
     ///
     /// The cost of this method doesn't depend on how many events it counts.
     #[must_use]
-    pub fn backlog(&self, session: SessionId, after: Index) -> Backlog {
+    pub fn backlog(&self, session: SessionId, after: EntryNumber) -> Backlog {
         let record = self.state.sessions.get(&session);
         record.map_or_else(Backlog::default, |record| record.outbox.backlog(after))
     }
@@ -43,15 +47,15 @@ impl Table {
     /// ID.
     ///
     /// Only events that a response or a query is waiting for are considered.
-    pub fn awaited(&self, index: Index) -> impl Iterator<Item = SessionId> + '_ {
+    pub fn awaited(&self, index: EntryNumber) -> impl Iterator<Item = SessionId> + '_ {
         let range = (index, SessionId(0))..=(index, SessionId(u64::MAX));
         self.state.awaited.range(range).map(|(_, session)| *session)
     }
 
-    /// Returns the index of a session's first stored event after `after` that the client must acknowledge
-    /// immediately.
+    /// Returns the entry number of a session's first stored event after `after` that the client must
+    /// acknowledge immediately.
     #[must_use]
-    pub fn first_atomic(&self, session: SessionId, after: Index) -> Option<Index> {
+    pub fn first_atomic(&self, session: SessionId, after: EntryNumber) -> Option<EntryNumber> {
         self.state.sessions.get(&session)?.outbox.first_atomic(after)
     }
 
@@ -61,11 +65,10 @@ impl Table {
     /// Each of these sessions either was abandoned or hasn't acknowledged an event that requires an immediate
     /// acknowledgment. A new leader starts with this list.
     pub fn withheld(&self) -> impl Iterator<Item = SessionId> + '_ {
-        let withheld = self
-            .state
-            .sessions
-            .iter()
-            .filter(|(_, record)| record.given_up || record.outbox.first_atomic(Index::ZERO).is_some());
+        let withheld =
+            self.state.sessions.iter().filter(|(_, record)| {
+                record.given_up || record.outbox.first_atomic(EntryNumber::ZERO).is_some()
+            });
         withheld.map(|(session, _)| *session)
     }
 
@@ -130,7 +133,7 @@ impl Table {
 
 impl Outboxes for OrdMap<SessionId, Record> {
     fn backlog(&self, session: SessionId) -> Backlog {
-        self.get(&session).map_or_else(Backlog::default, |record| record.outbox.backlog(Index::ZERO))
+        self.get(&session).map_or_else(Backlog::default, |record| record.outbox.backlog(EntryNumber::ZERO))
     }
 
     fn timeout(&self, session: SessionId) -> Option<Duration> {
@@ -153,7 +156,7 @@ impl State {
     pub(super) fn acknowledge(
         &mut self,
         session: SessionId,
-        event: Index,
+        event: EntryNumber,
         lowest_unanswered: Sequence,
     ) -> bool {
         let Some(record) = self.sessions.get_mut(&session) else {
@@ -176,8 +179,8 @@ impl State {
         effects.push(Effect::GivenUp { session });
     }
 
-    /// Stops waiting for a session to acknowledge the events at the given indexes.
-    pub(super) fn stop_awaiting(&mut self, session: SessionId, atomic: &[Index]) {
+    /// Stops waiting for a session to acknowledge the events at the given entry numbers.
+    pub(super) fn stop_awaiting(&mut self, session: SessionId, atomic: &[EntryNumber]) {
         for index in atomic {
             self.awaited.remove(&(*index, session));
         }

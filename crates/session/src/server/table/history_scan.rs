@@ -5,7 +5,7 @@
 //! replaced the log.
 
 use atomix_protocol::client::Leadership;
-use atomix_protocol::{Index, codec};
+use atomix_protocol::{EntryNumber, codec};
 
 use super::leaderships::MAX_KEPT;
 use super::parts::Parts;
@@ -48,7 +48,7 @@ impl HistoryScan {
     /// Returns the leadership during which the entry at `index` was appended, or `None` if the snapshot's
     /// list doesn't go back that far.
     #[must_use]
-    pub fn leadership_at(&self, index: Index) -> Option<Leadership> {
+    pub fn leadership_at(&self, index: EntryNumber) -> Option<Leadership> {
         let part = Parts::new(&mut &self.following[..]).ok()?.take_optional(LEADERSHIPS).ok()??;
         let list: Vec<Leadership> = codec::from_bytes(&part).ok()?;
         list.into_iter().rfind(|leadership| leadership.since <= index)
@@ -62,7 +62,7 @@ mod tests {
 
     #[test]
     fn r9_the_leaderships_are_found_in_chunks_of_any_size() {
-        let first = Index(u64::MAX - 5_000);
+        let first = EntryNumber(u64::MAX - 5_000);
         let mut scan = HistoryScan::default();
         for (sessions, count) in [(1, 1), (50_000, MAX_KEPT as u64), (70, 0), (300, 3)] {
             let list = Vec::from_iter(
@@ -79,7 +79,7 @@ mod tests {
                 for (number, chunk) in snapshot.chunks(size).enumerate() {
                     scan.feed((number * size) as u64, chunk);
                 }
-                let found = [first.previous(), first, first.next(), Index(u64::MAX)]
+                let found = [first.previous(), first, first.next(), EntryNumber(u64::MAX)]
                     .map(|index| scan.leadership_at(index));
                 let expected = [None, list.first(), list.first(), list.last()].map(Option::<&_>::copied);
                 assert_eq!(found, expected, "{count} leaderships in chunks of {size}");

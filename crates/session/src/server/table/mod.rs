@@ -22,7 +22,9 @@ mod timeline;
 use std::time::Duration;
 
 use atomix_protocol::client::{EndReason, Leadership, ReplyHeader, Seen};
-use atomix_protocol::{ClientId, ClusterTime, Index, InstanceId, Sequence, SessionId, SessionKey};
+use atomix_protocol::{
+    ClientId, ClusterTime, EntryNumber, Index, InstanceId, Sequence, SessionId, SessionKey,
+};
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 
@@ -46,7 +48,7 @@ pub struct Limits {
     pub window: u64,
 }
 
-/// The state of all sessions in a cluster as of one log index.
+/// The state of all sessions in a cluster as of one log entry.
 ///
 /// The table is cheap to clone.
 #[derive(Clone, Debug)]
@@ -64,8 +66,8 @@ pub struct Table {
 /// requires a cheap clone.
 #[derive(Clone, Debug, Default)]
 struct State {
-    /// The number of the last applied entry. Apart from `log_index`, every index in the table is a number.
-    index: Index,
+    /// The number of the last applied entry.
+    index: EntryNumber,
     /// The log index of the last applied entry. Derived from `index` and `skips`.
     log_index: Index,
     /// How far the numbers of entries are ahead of their log indexes. Derived from `levels`.
@@ -78,8 +80,8 @@ struct State {
     by_client: OrdMap<ClientId, SessionId>,
     /// The number of open sessions for each client name. Derived from `sessions`.
     by_principal: OrdMap<String, usize>,
-    /// The ended sessions whose cleanup is unfinished, keyed by the index of the entry that ended them.
-    cleaning: OrdMap<Index, SessionId>,
+    /// The ended sessions whose cleanup is unfinished, keyed by the number of the entry that ended them.
+    cleaning: OrdMap<EntryNumber, SessionId>,
     /// The enabled versions of the resource types and features, which never decrease.
     levels: Levels,
     /// The most recent leaderships. Empty until the `(leaderships)` feature is enabled.
@@ -92,8 +94,8 @@ struct State {
     /// The state machine's timers.
     timers: Timers,
     /// The events that require an immediate acknowledgment and haven't received one in the log, as pairs of
-    /// log index and session. Derived from the outboxes.
-    awaited: OrdSet<(Index, SessionId)>,
+    /// entry number and session. Derived from the outboxes.
+    awaited: OrdSet<(EntryNumber, SessionId)>,
 }
 
 /// A result of applying a log entry that affects a client. Only the leader passes effects on to the clients.
@@ -189,8 +191,8 @@ pub enum Lookup {
 /// The events that one log entry published to one session. Clones share the event bodies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// The log index of the session's previous events, or zero if there are none.
-    pub previous: Index,
+    /// The entry number of the session's previous events, or zero if there are none.
+    pub previous: EntryNumber,
     /// Whether a response or a query is waiting for these events to be acknowledged.
     pub atomic: bool,
     /// The distinct bodies of the events.
@@ -210,10 +212,10 @@ pub struct SessionInfo {
     pub timeout: Duration,
     /// The sequence number of the session's last applied command.
     pub last_sequence: Sequence,
-    /// The log index of the session's last event, or zero if there is none.
-    pub event_index: Index,
-    /// The log index of the event that the client must receive before it receives the response to a query.
-    pub needed_event: Index,
+    /// The entry number of the session's last event, or zero if there is none.
+    pub event_index: EntryNumber,
+    /// The entry number of the event that the client must receive before it receives the response to a query.
+    pub needed_event: EntryNumber,
     /// Whether the session was abandoned. An abandoned session receives no events, and contact from its
     /// client doesn't keep it alive.
     pub given_up: bool,

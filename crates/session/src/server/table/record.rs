@@ -7,7 +7,7 @@ use std::time::Duration;
 use atomix_protocol::client::{ReplyHeader, ReplyOutcome};
 use atomix_protocol::introduction::Description;
 use atomix_protocol::session::Open;
-use atomix_protocol::{ClientId, Index, Sequence, SessionKey};
+use atomix_protocol::{ClientId, EntryNumber, Sequence, SessionKey};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -59,8 +59,8 @@ pub(super) struct Record {
     pub(super) replies: Arc<Replies>,
 }
 
-/// An event index that is never reached, so a client that waits for it waits forever.
-const NEVER: Index = Index(u64::MAX);
+/// An event number that is never reached, so a client that waits for it waits forever.
+const NEVER: EntryNumber = EntryNumber(u64::MAX);
 
 /// How a command's sequence number relates to those that its session has already used (S3).
 #[derive(Debug, PartialEq, Eq)]
@@ -107,7 +107,7 @@ impl Record {
     }
 
     /// Returns `true` if an acknowledgment with these values wouldn't discard anything.
-    pub(super) fn has_acknowledged(&self, event: Index, lowest_unanswered: Sequence) -> bool {
+    pub(super) fn has_acknowledged(&self, event: EntryNumber, lowest_unanswered: Sequence) -> bool {
         event <= self.outbox.trimmed() && lowest_unanswered <= self.lowest_unanswered
     }
 
@@ -135,7 +135,7 @@ impl Record {
     /// header to send with it.
     pub(super) fn keep(
         &mut self,
-        index: Index,
+        index: EntryNumber,
         outcome: ReplyOutcome,
         body: &Bytes,
         atomic: bool,
@@ -147,12 +147,12 @@ impl Record {
         ReplyHeader { sequence: self.last_sequence, index, event_index: self.needed(event_index), outcome }
     }
 
-    /// Returns the index of the event that the client must receive before it can deliver a response. This is
-    /// normally `event`, the last event that precedes the response.
+    /// Returns the entry number of the event that the client must receive before it can deliver a response.
+    /// This is normally `event`, the last event that precedes the response.
     ///
     /// An abandoned session is missing events, so this returns `NEVER` to keep its client from delivering any
     /// more responses (E3).
-    pub(super) fn needed(&self, event: Index) -> Index {
+    pub(super) fn needed(&self, event: EntryNumber) -> EntryNumber {
         if self.given_up { NEVER } else { event }
     }
 
@@ -171,7 +171,7 @@ impl Record {
             None => {
                 let header = ReplyHeader {
                     sequence,
-                    index: Index::ZERO,
+                    index: EntryNumber::ZERO,
                     event_index: self.needed(self.outbox.last()),
                     outcome: ReplyOutcome::ReplyGone,
                 };
@@ -210,7 +210,7 @@ mod tests {
         };
         let mut record = Record::new(open, None);
         for index in 1..=4 {
-            record.keep(Index(index), ReplyOutcome::Applied, &Bytes::new(), false);
+            record.keep(EntryNumber(index), ReplyOutcome::Applied, &Bytes::new(), false);
         }
         record
     }
@@ -239,7 +239,7 @@ mod tests {
         let mut record = record();
         let clone = record.clone();
         record.trim(Sequence(3));
-        // The index of a reply is its sequence, and zero if the reply is gone.
+        // The entry number of a reply is its sequence, and zero if the reply is gone.
         let found =
             |record: &Record| [0, 1, 2, 3, 4].map(|sequence| record.answer(Sequence(sequence)).0.index.0);
         assert_eq!(found(&record), [0, 0, 0, 3, 4]);

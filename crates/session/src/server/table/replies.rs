@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 
-use atomix_protocol::Index;
+use atomix_protocol::EntryNumber;
 use atomix_protocol::client::ReplyOutcome;
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -28,10 +28,10 @@ const MAX_EXPECTED: usize = 64;
 /// The order of the fields is part of the snapshot format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct KeptReply {
-    /// The log index at which the command was applied or skipped.
-    pub(super) index: Index,
-    /// The index of the session's last event at or before `index`.
-    pub(super) event_index: Index,
+    /// The entry number at which the command was applied or skipped.
+    pub(super) index: EntryNumber,
+    /// The entry number of the session's last event at or before `index`.
+    pub(super) event_index: EntryNumber,
     /// Whether the response must be held back until clients have acknowledged the events at `index`.
     pub(super) atomic: bool,
     /// Whether the command was applied or skipped.
@@ -85,8 +85,8 @@ impl Replies {
         Some(self.spare.split().freeze())
     }
 
-    /// Discards the oldest `count` responses. Keeps some of their capacity, because the client's next commands
-    /// usually replace them.
+    /// Discards the oldest `count` responses. Keeps some of their capacity, because the client's next
+    /// commands usually replace them.
     pub(super) fn discard(&mut self, count: usize) {
         self.kept.drain(..count);
         self.shrink_queue(self.kept.len() + count.min(MAX_EXPECTED));
@@ -130,8 +130,8 @@ mod tests {
 
     fn push(replies: &mut Replies, body: Vec<u8>) {
         replies.push(&body.into(), |body| KeptReply {
-            index: Index::ZERO,
-            event_index: Index::ZERO,
+            index: EntryNumber::ZERO,
+            event_index: EntryNumber::ZERO,
             atomic: false,
             outcome: ReplyOutcome::Applied,
             body,
@@ -198,7 +198,7 @@ mod tests {
         let session = SessionId(1);
         let mut table = Table::new(Limits { sessions: 1, window: 1_000 });
         table.state.sessions.insert(session, record);
-        let all = Acknowledged { session, event: Index::ZERO, lowest_unanswered: Sequence(1_001) };
+        let all = Acknowledged { session, event: EntryNumber::ZERO, lowest_unanswered: Sequence(1_001) };
         table.apply_acknowledge(&[all], &mut Vec::new());
         let replies = &table.state.sessions[&session].replies;
         assert_eq!((replies.kept.capacity(), replies.spare.capacity()), (0, 0));

@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
-use atomix_protocol::Index;
 use atomix_protocol::feature::Feature;
 use atomix_protocol::session::RaiseLevel;
 use atomix_protocol::skip::Skip;
+use atomix_protocol::{EntryNumber, Index};
 
 use super::{State, Table};
 use crate::server::levels::Levels;
@@ -25,21 +25,16 @@ impl Skips {
         skips.is_sorted_by(|a, b| a.after < b.after && a.ahead < b.ahead).then(|| Skips(skips.into()))
     }
 
-    pub(super) fn number_of(&self, index: Index) -> Index {
+    pub(super) fn number_of(&self, index: Index) -> EntryNumber {
         let latest = self.0.iter().rfind(|skip| skip.after < index);
-        Index(index.0.saturating_add(latest.map_or(0, |skip| skip.ahead)))
+        EntryNumber(index.0.saturating_add(latest.map_or(0, |skip| skip.ahead)))
     }
 
-    pub(super) fn index_of(&self, number: Index) -> Index {
-        self.0.iter().fold(number, |index, skip| {
+    pub(super) fn index_of(&self, number: EntryNumber) -> Index {
+        self.0.iter().fold(Index(number.0), |index, skip| {
             let is_later = index > skip.after;
             if is_later { Index(number.0.saturating_sub(skip.ahead)).max(skip.after.next()) } else { index }
         })
-    }
-
-    fn index_for(&self, position: Index) -> Index {
-        let was_skipped = self.0.first().is_some_and(|first| position <= first.after.plus(first.ahead));
-        if was_skipped { position } else { self.index_of(position) }
     }
 }
 
@@ -47,44 +42,35 @@ impl Table {
     /// Returns the number of the last applied entry.
     ///
     /// Sessions, resources and clients identify an entry by its number, which can be far ahead of its log
-    /// index. You must compare anything that comes from them with this value, and not with
-    /// [`Table::applied`].
+    /// index.
     #[must_use]
-    pub fn applied_number(&self) -> Index {
+    pub fn applied_number(&self) -> EntryNumber {
         self.state.index
     }
 
     /// Returns the number of the entry at a log index. Beyond the next entry to apply, the result may be too
     /// low, because the table doesn't know about later skips.
     #[must_use]
-    pub fn number_of(&self, index: Index) -> Index {
+    pub fn number_of(&self, index: Index) -> EntryNumber {
         self.state.skips.number_of(index)
     }
 
     /// Returns the log index of the first entry whose number is at least `number`. Beyond the next entry to
     /// apply, the result may be too high, because the table doesn't know about later skips.
     #[must_use]
-    pub fn index_of(&self, number: Index) -> Index {
+    pub fn index_of(&self, number: EntryNumber) -> Index {
         self.state.skips.index_of(number)
-    }
-
-    /// Like [`Table::index_of`], for a position that an application wants to wait for. The application may
-    /// have taken it from a server's status, so a number that the cluster's first skip left out is treated as
-    /// a log index.
-    #[must_use]
-    pub fn index_for(&self, position: Index) -> Index {
-        self.state.skips.index_for(position)
     }
 
     /// Makes the state the starting point of a new log, as if all entries up to `first` had been applied.
     ///
     /// The new log has no skips, so its indexes are also its numbers. It never starts below the number of the
     /// last applied entry.
-    pub fn skip_to(&mut self, first: Index) {
+    pub fn skip_to(&mut self, first: EntryNumber) {
         let first = first.max(self.state.index);
         self.state.levels.retain(|name| Skip::named(name).is_none());
         self.state.skips = Skips::default();
-        (self.state.index, self.state.log_index) = (first, first);
+        (self.state.index, self.state.log_index) = (first, self.index_of(first));
     }
 }
 
@@ -94,7 +80,8 @@ impl State {
     pub(super) fn raise_level(&mut self, RaiseLevel { kind, level, .. }: RaiseLevel) {
         if let Some(skip) = Skip::named(&kind) {
             let is_enabled = level > 0 && self.levels.of(Feature::Skips.name()) > 0;
-            if !is_enabled || skip.after != self.log_index || skip.ahead <= self.index.since(self.log_index) {
+            let ahead = self.index.0.saturating_sub(self.log_index.0);
+            if !is_enabled || skip.after != self.log_index || skip.ahead <= ahead {
                 return;
             }
             self.skips = Skips(self.skips.0.iter().copied().chain([skip]).collect());
@@ -125,12 +112,8 @@ mod tests {
         assert_eq!(numbers, [0, 1, 2, 13, 15, 16, 17, 18, 19, 20, 21, 111, 112]);
         for number in 0..=112 {
             let first = numbers.partition_point(|other| *other < number);
-            assert_eq!(skips.index_of(Index(number)), Index(first as u64), "{number}");
+            assert_eq!(skips.index_of(EntryNumber(number)), Index(first as u64), "{number}");
         }
-        assert_eq!(
-            [1, 7, 12, 13, 22, 112].map(|position| skips.index_for(Index(position)).0),
-            [1, 7, 12, 3, 11, 12]
-        );
         assert!(read(&[(2, 10), (3, 9)]).is_none() && read(&[(2, 10), (2, 11)]).is_none());
     }
 
@@ -141,10 +124,10 @@ mod tests {
         for kind in [Feature::Skips.name().into(), skip] {
             table.state.raise_level(RaiseLevel { kind, level: 1, decided_in: Term(1) });
         }
-        assert_eq!(table.index_for(Index(5_000)), Index(4_900));
-        table.skip_to(Index(4_000));
-        assert_eq!((table.applied().0, table.applied_number()), (Index(4_000), Index(4_000)));
-        assert_eq!(table.index_for(Index(5_000)), Index(5_000));
+        assert_eq!(table.index_of(EntryNumber(5_000)), Index(4_900));
+        table.skip_to(EntryNumber(4_000));
+        assert_eq!((table.applied().0, table.applied_number()), (Index(4_000), EntryNumber(4_000)));
+        assert_eq!(table.index_of(EntryNumber(5_000)), Index(5_000));
         assert_eq!(Vec::from_iter(table.levels().iter()), [(Feature::Skips.name(), 1)]);
     }
 }

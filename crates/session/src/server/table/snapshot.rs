@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use atomix_protocol::client::Leadership;
 use atomix_protocol::feature::Feature;
-use atomix_protocol::{ClusterTime, Index, InstanceId, Sequence, SessionId, codec};
+use atomix_protocol::{ClusterTime, EntryNumber, InstanceId, Sequence, SessionId, codec};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -54,11 +54,11 @@ const TO_THE_TRAILER: u64 = u64::MAX;
 /// The start of the `sessions` part, which includes the number of event bodies and sessions that follow.
 #[derive(Serialize, Deserialize)]
 struct Head {
-    index: Index,
+    index: EntryNumber,
     time: ClusterTime,
     timers: Timers,
     levels: Vec<(String, u16)>,
-    cleaning: Vec<(Index, SessionId)>,
+    cleaning: Vec<(EntryNumber, SessionId)>,
     bodies: u64,
     sessions: u64,
 }
@@ -66,8 +66,8 @@ struct Head {
 /// An event body as it is stored in a snapshot.
 #[derive(Serialize, Deserialize)]
 struct BodyImage {
-    /// The log index at which the body was published.
-    index: Index,
+    /// The entry number at which the body was published.
+    index: EntryNumber,
     /// The number that distinguishes this body from the others at the same index.
     number: u32,
     body: Bytes,
@@ -78,8 +78,8 @@ struct SessionImage {
     session: SessionId,
     /// The session's record. Its outbox and responses aren't serialized with it, but in the following fields.
     record: Record,
-    /// The index of the last event that was removed from the outbox.
-    trimmed: Index,
+    /// The entry number of the last event that was removed from the outbox.
+    trimmed: EntryNumber,
     /// The events that are still in the outbox.
     events: Vec<EventImage>,
     /// The responses to the most recent commands, ending with `last_sequence`.
@@ -88,7 +88,7 @@ struct SessionImage {
 
 #[derive(Serialize, Deserialize)]
 struct EventImage {
-    index: Index,
+    index: EntryNumber,
     atomic: bool,
     /// The `BodyImage::number` of each body that the events use.
     bodies: Vec<u32>,
@@ -97,7 +97,7 @@ struct EventImage {
 
 /// The event bodies that were read from a snapshot, keyed by index and number. The flag records whether any
 /// event refers to the body.
-type Bodies = BTreeMap<(Index, u32), (Bytes, bool)>;
+type Bodies = BTreeMap<(EntryNumber, u32), (Bytes, bool)>;
 
 /// Session state that was read from a snapshot, but isn't in use yet.
 #[derive(Debug, Default)]
@@ -153,7 +153,7 @@ impl Restored {
     pub fn find_machine(
         snapshot: &mut dyn Read,
         size: u64,
-    ) -> Result<(std::ops::Range<u64>, Index), RestoreError> {
+    ) -> Result<(std::ops::Range<u64>, EntryNumber), RestoreError> {
         let mut input = snapshot.take(size);
         let Restored(state) = Self::read_sessions(&mut input)?;
         Ok((size - input.limit()..size.checked_sub(TRAILER_BYTES).ok_or_else(truncated)?, state.index))
@@ -297,7 +297,7 @@ impl State {
 
     /// Returns the distinct event bodies in all outboxes, keyed by index and number. A shared body has the
     /// same number in every outbox.
-    fn bodies(&self) -> BTreeMap<(Index, u32), &Bytes> {
+    fn bodies(&self) -> BTreeMap<(EntryNumber, u32), &Bytes> {
         let events = self.sessions.iter().flat_map(|(_, record)| record.outbox.iter());
         let bodies = events.flat_map(|stored| {
             let numbers = stored.content.numbers().iter().map(|number| (stored.index, *number));
@@ -345,7 +345,7 @@ impl State {
         self.count_session(&record.principal);
         let trimmed = record.outbox.trimmed();
         let has_future_event = record.outbox.last() > self.index;
-        let has_event_before_opening = trimmed > Index::ZERO && trimmed.0 < session.0;
+        let has_event_before_opening = trimmed > EntryNumber::ZERO && trimmed.0 < session.0;
         if has_future_event || has_event_before_opening {
             return Err(malformed("a session has impossible events"));
         }
@@ -358,9 +358,9 @@ impl State {
     fn read_lists(
         &mut self,
         levels: Vec<(String, u16)>,
-        cleaning: Vec<(Index, SessionId)>,
+        cleaning: Vec<(EntryNumber, SessionId)>,
     ) -> Result<(), RestoreError> {
-        let over = |(ended_at, session): &(Index, SessionId)| {
+        let over = |(ended_at, session): &(EntryNumber, SessionId)| {
             *ended_at <= self.index && session.0 < ended_at.0 && !self.sessions.contains_key(session)
         };
         if !cleaning.is_sorted_by(|a, b| a.0 < b.0) || !cleaning.iter().all(over) {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use atomix_protocol::{Index, InstanceId, limits};
+use atomix_protocol::{EntryNumber, InstanceId, limits};
 use bytes::Bytes;
 
 use super::{Backlog, Event};
@@ -23,9 +23,9 @@ pub(super) const PART_CHARGE: u64 = 16;
 /// The events that one log entry published to one session. Clones share the bodies (E1).
 #[derive(Clone, Debug)]
 pub(crate) struct StoredEvent {
-    pub(crate) index: Index,
-    /// The log index of the session's previous events, or zero if there are none.
-    pub(crate) previous: Index,
+    pub(crate) index: EntryNumber,
+    /// The entry number of the session's previous events, or zero if there are none.
+    pub(crate) previous: EntryNumber,
     /// Whether a response or a query is waiting for these events to be acknowledged.
     pub(crate) atomic: bool,
     /// The outbox's running total, up to and including these events.

@@ -1,12 +1,12 @@
-//! A compact map from log indexes to the approximate times at which the entries were created.
+//! A compact map from entry numbers to the approximate times at which the entries were created.
 //!
-//! Session IDs, fencing tokens and queue positions are all log indexes. This one map therefore provides the
+//! Session IDs, fencing tokens and queue positions are all entry numbers. This one map therefore provides the
 //! age of each, and resources don't have to store timestamps.
 
 use std::time::Duration;
 
 use atomix_protocol::overview::Elapsed;
-use atomix_protocol::{ClusterTime, Index};
+use atomix_protocol::{ClusterTime, EntryNumber};
 use imbl::OrdMap;
 
 // Every server must keep the same marks, so these constants must never change.
@@ -23,7 +23,7 @@ const PRECISION: u32 = 100;
 /// last mark before it (S16).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Timeline {
-    marks: OrdMap<Index, ClusterTime>,
+    marks: OrdMap<EntryNumber, ClusterTime>,
     /// The first entry at or after this time becomes the next mark. This is always `STEP` after the last
     /// mark.
     due: ClusterTime,
@@ -31,7 +31,7 @@ pub(super) struct Timeline {
 
 impl Timeline {
     /// Records the time of the entry that is being applied, unless the last mark is too recent.
-    pub(super) fn note(&mut self, index: Index, time: ClusterTime) {
+    pub(super) fn note(&mut self, index: EntryNumber, time: ClusterTime) {
         if time < self.due {
             return;
         }
@@ -41,7 +41,7 @@ impl Timeline {
         }
     }
 
-    fn mark(&mut self, index: Index, time: ClusterTime) {
+    fn mark(&mut self, index: EntryNumber, time: ClusterTime) {
         self.marks.insert(index, time);
         self.due = time + STEP;
     }
@@ -50,7 +50,7 @@ impl Timeline {
     /// mark's time, so a mark is removed only if that error is within the limit set by `PRECISION`. The first
     /// and last marks are always kept.
     fn thin_out(&mut self, now: ClusterTime) {
-        let marks: Vec<(Index, ClusterTime)> =
+        let marks: Vec<(EntryNumber, ClusterTime)> =
             self.marks.iter().map(|(index, time)| (*index, *time)).collect();
         let mut kept = marks[0].1;
         for (&(index, time), &(_, next)) in marks[1..].iter().zip(&marks[2..]) {
@@ -64,7 +64,7 @@ impl Timeline {
 
     /// Returns the time since the entry at `index` was created. For an entry before the first mark, this is
     /// only a lower bound.
-    pub(super) fn elapsed(&self, index: Index, now: ClusterTime) -> Elapsed {
+    pub(super) fn elapsed(&self, index: EntryNumber, now: ClusterTime) -> Elapsed {
         match (self.marks.get_prev(&index), self.marks.get_min()) {
             (Some((_, time)), _) => Elapsed::known(now - *time),
             (None, Some((_, first))) => Elapsed::at_least(now - *first),
@@ -76,22 +76,22 @@ impl Timeline {
         self.marks.is_empty()
     }
 
-    /// Returns the marks as they are stored in snapshots, with each index and time relative to the previous
-    /// mark.
+    /// Returns the marks as they are stored in snapshots, with each entry number and time relative to the
+    /// previous mark.
     pub(super) fn differences(&self) -> Vec<(u64, u64)> {
         let mut before = (0, 0);
-        let difference = |(index, time): (&Index, &ClusterTime)| {
+        let difference = |(index, time): (&EntryNumber, &ClusterTime)| {
             let (earlier_index, earlier_time) = std::mem::replace(&mut before, (index.0, time.0));
             (index.0 - earlier_index, time.0 - earlier_time)
         };
         self.marks.iter().map(difference).collect()
     }
 
-    /// Restores the marks from a snapshot whose last entry has the index `applied` and the time `now`.
+    /// Restores the marks from a snapshot whose last entry has the number `applied` and the time `now`.
     /// Returns `None` if the marks are inconsistent.
-    pub(super) fn read(differences: &[(u64, u64)], applied: Index, now: ClusterTime) -> Option<Self> {
+    pub(super) fn read(differences: &[(u64, u64)], applied: EntryNumber, now: ClusterTime) -> Option<Self> {
         let mut timeline = Timeline::default();
-        let mut index = Index::ZERO;
+        let mut index = EntryNumber::ZERO;
         let mut time = ClusterTime::ZERO;
         for &(entries, millis) in differences {
             index.0 = index.0.checked_add(entries)?;
@@ -117,31 +117,38 @@ mod tests {
         for index in 1..60_000 {
             // Bursts, steady writes and long pauses alternate.
             now.0 += [0, 30, 170, 100, if index % 1_000 == 4 { 86_400_000 } else { 900 }][index as usize % 5];
-            timeline.note(Index(index), now);
+            timeline.note(EntryNumber(index), now);
             times.push(now);
             assert!(timeline.marks.len() < MAX_MARKS);
         }
         for (index, time) in times.iter().enumerate().skip(1) {
             let age = now - *time;
-            let found = timeline.elapsed(Index(index as u64), now);
+            let found = timeline.elapsed(EntryNumber(index as u64), now);
             assert!(!found.is_lower_bound && age <= found.time, "{index}: {found:?}, {age:?}");
             assert!(found.time - age <= STEP.max(age / PRECISION), "{index}: {found:?}, {age:?}");
         }
-        assert_eq!(Timeline::read(&timeline.differences(), Index(60_000), now), Some(timeline));
+        assert_eq!(Timeline::read(&timeline.differences(), EntryNumber(60_000), now), Some(timeline));
     }
 
     #[test]
     fn an_entry_before_the_first_mark_has_a_lower_bound() {
         let mut timeline = Timeline::default();
-        assert_eq!(timeline.elapsed(Index(3), ClusterTime(9_000)), Elapsed::default());
-        timeline.note(Index(5), ClusterTime(7_000));
-        assert_eq!(timeline.elapsed(Index(3), ClusterTime(9_000)), Elapsed::at_least(Duration::from_secs(2)));
+        assert_eq!(timeline.elapsed(EntryNumber(3), ClusterTime(9_000)), Elapsed::default());
+        timeline.note(EntryNumber(5), ClusterTime(7_000));
+        assert_eq!(
+            timeline.elapsed(EntryNumber(3), ClusterTime(9_000)),
+            Elapsed::at_least(Duration::from_secs(2))
+        );
     }
 
     #[test]
     fn impossible_marks_are_refused() {
         for differences in [&[(0, 1)][..], &[(11, 1)], &[(1, 11)], &[(1, 1), (u64::MAX, 1)]] {
-            assert_eq!(Timeline::read(differences, Index(10), ClusterTime(10)), None, "{differences:?}");
+            assert_eq!(
+                Timeline::read(differences, EntryNumber(10), ClusterTime(10)),
+                None,
+                "{differences:?}"
+            );
         }
     }
 }

@@ -16,7 +16,7 @@ use atomix_protocol::client::{
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Hello, RefusalReason, Role};
 use atomix_protocol::{
-    BootNonce, ClusterId, GroupId, Index, LinkId, Sequence, ServerId, SessionId, SessionKey,
+    BootNonce, ClusterId, EntryNumber, GroupId, Index, LinkId, Sequence, ServerId, SessionId, SessionKey,
 };
 use bytes::Bytes;
 
@@ -240,10 +240,10 @@ fn invalid_request(r: &mut Random) -> ClientRequest {
     let number = r.pick(&[0, 1, 1 << 32, u64::MAX - 1, u64::MAX]).unwrap_or(0);
     let session = SessionId(number);
     let key = SessionKey(r.token());
-    let index = Index(number);
+    let index = EntryNumber(number);
     let sequence = Sequence(number);
     let server = ServerId(number);
-    let removal = Change { expected: index, remove: vec![server], ..Change::default() };
+    let removal = Change { expected: Index(number), remove: vec![server], ..Change::default() };
     let manage = |action| ClientRequest::Manage(Manage { ticket: number, action });
     match r.below(8) {
         0 => ClientRequest::Command(Bytes::from_static(b"\xFF\xFF\xFF\xFF\xFF")),

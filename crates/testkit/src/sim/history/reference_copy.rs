@@ -14,7 +14,7 @@ use atomix_protocol::client::{EventHeader, ReplyOutcome};
 use atomix_protocol::envelope::{Envelope, OperationStatus};
 use atomix_protocol::question::Delivered;
 use atomix_protocol::session::SessionEntry;
-use atomix_protocol::{Entry, Index, InstanceId, ResourceId, SessionId, codec};
+use atomix_protocol::{Entry, EntryNumber, Index, InstanceId, ResourceId, SessionId, codec};
 use atomix_resource::Registry;
 use atomix_session::table::{Effect, Limits, Table};
 use atomix_session::{Digests, Levels, QueryContext, StateMachine};
@@ -52,7 +52,7 @@ pub(crate) struct Reference {
     /// All counted operations and repeated events.
     pub(crate) uses: BTreeSet<Use>,
     /// The first server that has sent the events of an index to a client.
-    senders: BTreeMap<(Node, Index), Node>,
+    senders: BTreeMap<(Node, EntryNumber), Node>,
     /// How often each event was sent.
     sendings: BTreeMap<Use, u32>,
 }
@@ -85,7 +85,7 @@ impl Reference {
                     done.reply = Some(body);
                 }
                 Effect::Published { session, .. } => {
-                    let news = self.table.events(session, Index(index.0 - 1)).map(|(_, event)| event);
+                    let news = self.table.events(session, EntryNumber(index.0 - 1)).map(|(_, event)| event);
                     let told = |instance, body: &Bytes| ExpectedEvent { index, instance, body: body.clone() };
                     let events = news.flat_map(|event| {
                         event.parts.iter().map(|(to, at)| told(*to, &event.bodies[*at as usize]))
@@ -174,7 +174,7 @@ impl Reference {
 
     /// Returns the holder of a lock and its token. The session must have the lock open.
     pub(crate) fn holder(&self, session: SessionId, instance: InstanceId) -> Option<(SessionId, Index)> {
-        let (index, time) = (self.table.applied_number(), self.table.applied().1);
+        let (index, time) = (self.table.applied_number().to_application(), self.table.applied().1);
         // Servers of an earlier version may refuse this query.
         let mut levels = Levels::default();
         let (_, kinds) = self.lock_of(instance)?;

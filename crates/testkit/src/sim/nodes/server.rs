@@ -11,7 +11,8 @@ use atomix_protocol::MemberKind::{Learner, Reserve, Voter};
 use atomix_protocol::feature::Feature;
 use atomix_protocol::upgrade::Hold;
 use atomix_protocol::{
-    Address, BootNonce, ClusterId, Configuration, Incarnation, Index, LocalTime, Member, MemberKind, ServerId,
+    Address, BootNonce, ClusterId, Configuration, EntryNumber, Incarnation, Index, LocalTime, Member,
+    MemberKind, ServerId,
 };
 use atomix_raft::{Input as RaftInput, Raft, Recovered, Role, Stats as RaftStats};
 
@@ -265,7 +266,7 @@ impl Server {
         options.snapshot_log_bytes = self.faults.snapshot_bytes(settings.snapshot_log_bytes);
         options.fresh_incarnation = Incarnation(self.boot.token());
         options.fresh_cluster = ClusterId(self.boot.token());
-        options.clock_number = (clock_number > 0).then_some((Index(clock_number), now));
+        options.clock_number = (clock_number > 0).then_some((EntryNumber(clock_number), now));
         options.boot_nonce = BootNonce(self.boot.next());
         options.seed = self.boot.next();
         // In every other process, all entries but the last stay on the disk, as those of a long log do.

@@ -238,7 +238,7 @@ impl World {
                     && version != Version::NEWEST
                     && is_refusal(body, OperationStatus::UnknownOperation)
                 {
-                    self.model.refusals.insert((header.index, version));
+                    self.model.refusals.insert((header.index.to_application(), version));
                 }
                 self.checkers.follower_freshness.check_response(&self.servers[server], link, &response)?
             }

@@ -8,7 +8,9 @@ use atomix_protocol::change::{Change, ChangeRefused, NewMember, TransferRefused}
 use atomix_protocol::client::{ClientRequest, ClientResponse, Manage, ManageAction, ManageOutcome};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::Hello;
-use atomix_protocol::{BootNonce, Configuration, GroupId, Index, LinkId, Member, MemberKind, ServerId, Term};
+use atomix_protocol::{
+    BootNonce, Configuration, EntryNumber, GroupId, Index, LinkId, Member, MemberKind, ServerId, Term,
+};
 use atomix_raft::Raft;
 
 use crate::sim::checks::{Check, Invariant};
@@ -185,7 +187,7 @@ impl World {
         // An import makes the numbers skip, by a little or by a lot, while clients are working.
         if self.settings.additions.clock_number > 0 && self.randoms.operator.chance(0.5) {
             let past = self.model.applied.plus(self.randoms.operator.scale(1, 1 << 30));
-            let skip = Frame::Request(ClientRequest::Skip(past));
+            let skip = Frame::Request(ClientRequest::Skip(EntryNumber::from_application(past)));
             self.send_frame(self.console_node(), link, skip.encode(GroupId::DEFAULT));
         }
         self.send_frame(self.console_node(), link, frame.encode(GroupId::DEFAULT));

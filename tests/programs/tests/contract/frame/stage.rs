@@ -7,9 +7,10 @@ use std::rc::Rc;
 use std::time::Duration;
 use std::{env, panic};
 
-use atomix::{Address, Atomix, AtomixBuilder};
+use atomix::{Address, Atomix, AtomixBuilder, Consistency};
 use atomix_client::Backup;
 use atomix_programs::{Scenario, run_once};
+use atomix_protocol::envelope::Envelope;
 use atomix_sim::{Process, Simulation, World};
 use atomix_storage::MemoryStorage;
 use tokio::time::sleep;
@@ -100,11 +101,12 @@ impl Stage {
 
     /// Returns the size of the server's replicated state, without the snapshot's part `clients`. That part has
     /// the times of entries, so it grows with time up to its bound, also without calls.
-    pub(crate) async fn server_bytes(&self) -> u64 {
+    pub(crate) async fn server_bytes(&self, atomix: &Atomix) -> u64 {
         let transport = self.process.transport();
         let server = Address::from(self.process.servers().remove(0));
-        let status = atomix::cluster_status_over(transport.clone(), server.clone()).await.expect("a status");
-        let backup = Backup::begin(transport, &server, status.applied_index, PATIENCE).await;
+        let session = atomix.session().await.expect("a session");
+        let read = session.query(Envelope::Exists("/".into()).encode(), Consistency::Linearizable).await;
+        let backup = Backup::begin(transport, &server, read.expect("an answer").index, PATIENCE).await;
         let mut backup = backup.expect("a snapshot");
         let mut snapshot = Vec::new();
         while let Some(bytes) = backup.next().await.expect("the snapshot's bytes") {

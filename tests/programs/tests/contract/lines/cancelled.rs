@@ -86,7 +86,7 @@ async fn growth_in(stage: &Stage, trial: &Trial, steps: usize, sweeps: u64) -> V
 /// Reads the gauges once all work that is still in progress has finished.
 async fn measure_at_rest(stage: &Stage, trial: &Trial) -> Verdict<[u64; 3]> {
     come_to_rest(trial).await?;
-    let server = stage.server_bytes().await;
+    let server = stage.server_bytes(&trial.input.atomix).await;
     trial.settle().await;
     Ok([stage.process.heap_bytes() as u64, Handle::current().metrics().num_alive_tasks() as u64, server])
 }

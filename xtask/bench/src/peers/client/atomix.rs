@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix::{
-    AtomixBuilder, DistributedLock, DistributedMap, DistributedTopic, Index, LockGuard, MapStream, Messages,
-    Status, Transaction, TransactionError,
+    AtomixBuilder, DistributedLock, DistributedMap, DistributedTopic, LockGuard, MapStream, Messages, Status,
+    Transaction, TransactionError,
 };
 use atomix_client::{Backup, manage};
 use atomix_protocol::client::{ManageAction, ManageOutcome};
+use atomix_protocol::envelope::Envelope;
 use atomix_transport_tcp::TcpTransport;
 use bytes::Bytes;
 use harness::task::Result;
@@ -164,7 +165,9 @@ impl<const IS_SECURE: bool> Operator for Atomix<IS_SECURE> {
     /// All members write a snapshot at once, as they do when their logs have grown. The first request of a
     /// backup causes that. The backup is not read.
     async fn snapshot(members: &[String], leader: usize) -> Result<u64> {
-        let index = Index(Self::progress(&members[leader]).await?.commit);
+        let client = builder(IS_SECURE).connect([members[leader].as_str()]).await?;
+        let query = Envelope::Exists("/".into()).encode();
+        let index = client.session().await?.query(query, atomix::Consistency::Linearizable).await?.index;
         let mut snapshots = JoinSet::new();
         for member in members {
             let member = member.as_str().into();

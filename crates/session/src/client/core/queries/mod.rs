@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use atomix_protocol::client::{Consistency, QueryHeader};
-use atomix_protocol::{Index, InstanceId, LinkId, LocalTime, Sequence};
+use atomix_protocol::{EntryNumber, InstanceId, LinkId, LocalTime, Sequence};
 use bytes::Bytes;
 
 use super::admission::waiting_size;
@@ -35,8 +35,8 @@ pub(super) struct Queries {
     tickets: Ascending<u64, (LinkId, u64)>,
     /// The queries that need to be sent, ordered by when they are due.
     pending: Ascending<(LocalTime, u64)>,
-    /// The queries whose responses are waiting for an event, as pairs of event index and query number.
-    held: BTreeSet<(Index, u64)>,
+    /// The queries whose responses are waiting for an event, as pairs of event number and query number.
+    held: BTreeSet<(EntryNumber, u64)>,
     /// The queries for each instance, in call order.
     by_instance: BTreeMap<InstanceId, Ascending<u64>>,
     deadlines: Ascending<(LocalTime, u64)>,
@@ -81,9 +81,9 @@ enum QueryStage {
     Pending(LocalTime),
     /// The query was sent with this ticket, and is listed in `tickets`.
     Sent(u64),
-    /// The query has a result. The result is held back until the event at this index is delivered, and until
-    /// all earlier calls on the same resource instance have been reported.
-    Answered(Index, Result<Outcome, SessionError>),
+    /// The query has a result. The result is held back until the event at this entry number is delivered, and
+    /// until all earlier calls on the same resource instance have been reported.
+    Answered(EntryNumber, Result<Outcome, SessionError>),
 }
 
 impl Query {
@@ -171,7 +171,7 @@ impl Queries {
         &mut self,
         now: LocalTime,
         link: LinkId,
-        after_index: Index,
+        after_index: EntryNumber,
         accepts: impl Fn(bool) -> bool,
         mut send: impl FnMut(QueryHeader, &Bytes),
     ) {
@@ -210,12 +210,16 @@ impl Queries {
     }
 
     /// Stores the result of a query until it is reported, which must not happen before `event` is delivered.
-    pub(super) fn answer(&mut self, number: u64, event: Index, result: Result<Outcome, SessionError>) {
+    pub(super) fn answer(&mut self, number: u64, event: EntryNumber, result: Result<Outcome, SessionError>) {
         self.set_stage(number, QueryStage::Answered(event, result));
     }
 
     /// Returns the result of a query if it has one and isn't waiting for an event after `delivered`.
-    pub(super) fn result(&self, number: u64, delivered: Index) -> Option<&Result<Outcome, SessionError>> {
+    pub(super) fn result(
+        &self,
+        number: u64,
+        delivered: EntryNumber,
+    ) -> Option<&Result<Outcome, SessionError>> {
         match &self.waiting.get(number)?.stage {
             QueryStage::Answered(event, result) if *event <= delivered => Some(result),
             _ => None,
@@ -224,13 +228,13 @@ impl Queries {
 
     /// Holds back an answered query until `event` is delivered, at which point [`Queries::release`] returns
     /// it (Q2).
-    pub(super) fn hold(&mut self, number: u64, event: Index) {
+    pub(super) fn hold(&mut self, number: u64, event: EntryNumber) {
         self.held.insert((event, number));
     }
 
-    /// Returns the queries that were waiting for events up to `through`, ordered by the log index that each
-    /// one read.
-    pub(super) fn release(&mut self, through: Index) -> Vec<u64> {
+    /// Returns the queries that were waiting for events up to `through`, ordered by the entry number that
+    /// each one read.
+    pub(super) fn release(&mut self, through: EntryNumber) -> Vec<u64> {
         let released = self.held.extract_if(..=(through, u64::MAX), |_| true);
         let mut numbers: Vec<u64> = released.map(|(_, number)| number).collect();
         let index = |number| Some(self.result(number, through)?.as_ref().ok()?.index);

@@ -10,7 +10,7 @@ fn at(millis: u64) -> LocalTime {
 
 fn send(queries: &mut Queries, now: LocalTime, link: LinkId) -> Vec<u64> {
     let mut tickets = Vec::new();
-    queries.send(now, link, Index(1), |_| true, |header, _| tickets.push(header.ticket));
+    queries.send(now, link, EntryNumber(1), |_| true, |header, _| tickets.push(header.ticket));
     tickets
 }
 
@@ -66,7 +66,13 @@ fn a_redirected_query_goes_to_the_leader_only() {
     let number = submit(&mut queries, None);
     send(&mut queries, at(0), LINK);
     queries.retry(at(0), number, true);
-    queries.send(at(9), LINK, Index(1), |leader_only| !leader_only, |_, _| panic!("sent to a follower"));
+    queries.send(
+        at(9),
+        LINK,
+        EntryNumber(1),
+        |leader_only| !leader_only,
+        |_, _| panic!("sent to a follower"),
+    );
     assert_eq!(send(&mut queries, at(9), LINK).len(), 1);
 }
 
@@ -75,22 +81,22 @@ fn q2_an_answer_ahead_of_an_event_waits_for_it_whatever_becomes_of_its_link() {
     let mut queries = Queries::default();
     let numbers: Vec<u64> = (0..4).map(|_| submit(&mut queries, None)).collect();
     let tickets = send(&mut queries, at(0), LINK);
-    let outcome = |index| Outcome { index: Index(index), body: Bytes::new() };
+    let outcome = |index| Outcome { index: EntryNumber(index).to_application(), body: Bytes::new() };
     for (ticket, (event, index)) in tickets.iter().zip([(5, 9), (5, 7), (8, 8)]) {
         let number = queries.sent_on(LINK, *ticket).expect("it was sent");
-        queries.answer(number, Index(event), Ok(outcome(index)));
-        queries.hold(number, Index(event));
+        queries.answer(number, EntryNumber(event), Ok(outcome(index)));
+        queries.hold(number, EntryNumber(event));
         assert_eq!(queries.sent_on(LINK, *ticket), None, "answered once");
     }
     queries.link_lost(at(1), LINK);
     assert_eq!(send(&mut queries, at(1), LINK).len(), 1, "the one that was not answered");
-    assert_eq!((queries.release(Index(4)), queries.result(numbers[1], Index(4))), (vec![], None));
-    assert_eq!(queries.release(Index(5)), [numbers[1], numbers[0]]);
+    assert_eq!((queries.release(EntryNumber(4)), queries.result(numbers[1], EntryNumber(4))), (vec![], None));
+    assert_eq!(queries.release(EntryNumber(5)), [numbers[1], numbers[0]]);
     assert_eq!(queries.remove(numbers[1]), Some(Ok(outcome(7))));
     assert_eq!(queries.remove(numbers[0]), Some(Ok(outcome(9))));
     assert_eq!(queries.in_flight(), 2);
     assert_eq!(queries.abandon(), [(numbers[2], Sequence(1)), (numbers[3], Sequence(1))]);
-    assert_eq!(queries.release(Index(100)), []);
+    assert_eq!(queries.release(EntryNumber(100)), []);
 }
 
 #[test]

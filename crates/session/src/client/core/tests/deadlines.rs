@@ -139,7 +139,7 @@ impl Call {
             _ => return None,
         };
         Some(match result {
-            Ok(Outcome { index: APPLIED, .. }) => Reported::Done,
+            Ok(Outcome { index, .. }) if index.0 == APPLIED.0 => Reported::Done,
             Err(SessionError::NotDone(NotDone::TimedOut)) => Reported::TimedOut,
             Err(SessionError::Unknown(_)) => Reported::Unknown,
             other => panic!("unexpected result for a {:?}: {other:?}", self.kind),

@@ -11,7 +11,8 @@ fn a_reply_without_a_result_leaves_the_outcome_unknown() {
         let mut rig = Rig::connected();
         let sequence = rig.submit(5);
         rig.drain();
-        let header = ReplyHeader { sequence, index: Index(10), event_index: Index::ZERO, outcome };
+        let header =
+            ReplyHeader { sequence, index: EntryNumber(10), event_index: EntryNumber::ZERO, outcome };
         rig.respond(MAIN, ClientResponse::Reply(header, Bytes::new()));
         let is_unknown =
             |output: &Output| matches!(output, Output::Completed(_, Err(SessionError::Unknown(_))));

@@ -6,7 +6,7 @@ use super::*;
 pub(super) type Script = fn(&ClientRequest) -> Option<ClientResponse>;
 
 /// The log index of every result.
-pub(super) const APPLIED: Index = Index(100);
+pub(super) const APPLIED: EntryNumber = EntryNumber(100);
 
 /// Attaches the session, but never confirms a keep-alive, like a leader that lost its quorum.
 pub(super) fn only_attaches(request: &ClientRequest) -> Option<ClientResponse> {
@@ -29,7 +29,7 @@ pub(super) fn ignores_calls(request: &ClientRequest) -> Option<ClientResponse> {
 
 /// Carries out every call.
 pub(super) fn healthy(request: &ClientRequest) -> Option<ClientResponse> {
-    let (index, event_index) = (APPLIED, Index::ZERO);
+    let (index, event_index) = (APPLIED, EntryNumber::ZERO);
     if let ClientRequest::Query(header, _) = request {
         let header = AnswerHeader { ticket: header.ticket, index, event_index };
         return Some(ClientResponse::Answer(header, Bytes::new()));

@@ -18,7 +18,9 @@ use atomix_protocol::codec::Frame;
 use atomix_protocol::envelope::{Envelope, Operation};
 use atomix_protocol::handshake::{Hello, Role};
 use atomix_protocol::session::SessionEntry;
-use atomix_protocol::{BootNonce, ClientId, GroupId, Incarnation, InstanceId, LinkId, ServerId, SessionKey};
+use atomix_protocol::{
+    BootNonce, ClientId, EntryNumber, GroupId, Incarnation, InstanceId, LinkId, ServerId, SessionKey,
+};
 
 use super::*;
 use crate::SessionError;
@@ -113,8 +115,8 @@ impl Rig {
     fn reply(&mut self, sequence: u64, index: u64, event_index: u64) {
         let header = ReplyHeader {
             sequence: Sequence(sequence),
-            index: Index(index),
-            event_index: Index(event_index),
+            index: EntryNumber(index),
+            event_index: EntryNumber(event_index),
             outcome: ReplyOutcome::Applied,
         };
         // The command leaves in an earlier turn, and the reply has a turn of its own.
@@ -124,7 +126,8 @@ impl Rig {
     }
 
     fn answer(&mut self, link: LinkId, ticket: u64, index: u64, event_index: u64) {
-        let header = AnswerHeader { ticket, index: Index(index), event_index: Index(event_index) };
+        let header =
+            AnswerHeader { ticket, index: EntryNumber(index), event_index: EntryNumber(event_index) };
         self.respond(link, ClientResponse::Answer(header, Bytes::new()));
     }
 
@@ -168,7 +171,7 @@ impl Rig {
     }
 
     /// Replaces the link. Returns the last event that the client states when it attaches the new one.
-    fn attach_again(&mut self) -> (LinkId, Index) {
+    fn attach_again(&mut self) -> (LinkId, EntryNumber) {
         loop {
             let dialed = |output| match output {
                 Output::Dial(link, _) => Some(link),
@@ -198,8 +201,8 @@ fn event(index: u64, previous: u64, instances: &[u64], atomic: bool) -> ClientRe
     let bodies: Vec<String> = instances.iter().map(|instance| format!("{index} for {instance}")).collect();
     let parts = instances.iter().zip(0..).map(|(instance, body)| (InstanceId(*instance), body)).collect();
     let lengths = bodies.iter().map(|body| body.len() as u32).collect();
-    let index = Index(index);
-    let previous = Index(previous);
+    let index = EntryNumber(index);
+    let previous = EntryNumber(previous);
     let header = EventHeader { index, previous, atomic, bodies: lengths, parts };
     ClientResponse::Event(header, Bytes::from(bodies.concat()))
 }
@@ -276,7 +279,7 @@ fn e4_the_first_gap_is_asked_for_again_and_the_second_ends_the_session() {
     assert!(outputs.contains(&Output::Close(MAIN)));
 
     let (link, last_event) = rig.attach_again();
-    assert_eq!(last_event, Index(10));
+    assert_eq!(last_event, EntryNumber(10));
     rig.respond(link, event(12, 10, &[5], false));
     rig.respond(link, event(14, 12, &[5], false));
     assert_eq!(rig.reported(), ["event 12 for 5", "event 14 for 5"]);
@@ -284,7 +287,7 @@ fn e4_the_first_gap_is_asked_for_again_and_the_second_ends_the_session() {
     let waiting = rig.submit(5);
     rig.respond(link, event(20, 18, &[5], false));
     let (link, last_event) = rig.attach_again();
-    assert_eq!(last_event, Index(14));
+    assert_eq!(last_event, EntryNumber(14));
     rig.drain();
     rig.respond(link, event(20, 18, &[5], false));
     assert_eq!(rig.reported(), ["failure", "Expired"], "command {waiting} is unknown");
@@ -297,12 +300,12 @@ fn e4_a_lost_link_is_followed_by_one_that_states_the_last_event() {
     rig.event(10, 0, &[5]);
     rig.core.step(rig.now, Input::Closed(MAIN));
     let (link, last_event) = rig.attach_again();
-    assert_eq!(last_event, Index(10));
+    assert_eq!(last_event, EntryNumber(10));
     let acknowledged = rig.requests().into_iter().find_map(|request| match request {
         ClientRequest::KeepAlive(keep_alive) => Some(keep_alive.acknowledged_event),
         _ => None,
     });
-    assert_eq!(acknowledged, Some(Index(10)));
+    assert_eq!(acknowledged, Some(EntryNumber(10)));
     // Events that still arrive on the old link are ignored.
     rig.event(12, 10, &[5]);
     rig.respond(link, event(12, 10, &[5], false));
@@ -329,7 +332,7 @@ fn a_malformed_event_costs_its_link_and_nothing_is_delivered() {
         rig.respond(MAIN, whole(change));
         assert_eq!(rig.reported(), ["Suspended"]);
         let (link, last_event) = rig.attach_again();
-        assert_eq!(last_event, Index::ZERO);
+        assert_eq!(last_event, EntryNumber::ZERO);
         rig.respond(link, whole(|header| header.parts[1].1 = 0));
         assert_eq!(rig.drain().iter().filter(|output| matches!(output, Output::Event { .. })).count(), 2);
     }
@@ -366,12 +369,12 @@ fn e3_acknowledgements_follow_deliveries_at_a_bounded_distance() {
         },
         _ => None,
     });
-    assert_eq!(acknowledged, Some(Index(127)));
+    assert_eq!(acknowledged, Some(EntryNumber(127)));
     rig.event(128, 127, &[5]);
     assert_eq!(rig.acknowledgements(), [0; 0]);
 
     let large = |index: u64| {
-        let (index, previous, length) = (Index(index), Index(index - 1), 40 << 10);
+        let (index, previous, length) = (EntryNumber(index), EntryNumber(index - 1), 40 << 10);
         let parts = vec![(InstanceId(5), 0)];
         let header = EventHeader { index, previous, atomic: false, bodies: vec![length], parts };
         ClientResponse::Event(header, Bytes::from(vec![0; length as usize]))
@@ -391,7 +394,7 @@ fn e3_a_keep_alive_acknowledges_what_nobody_has_read_yet() {
         rig.pass();
         for request in rig.requests() {
             if let ClientRequest::KeepAlive(keep_alive) = request {
-                return assert_eq!(keep_alive.acknowledged_event, Index(10));
+                return assert_eq!(keep_alive.acknowledged_event, EntryNumber(10));
             }
         }
     }
@@ -616,8 +619,12 @@ fn d5_a_command_that_finds_the_disks_full_is_skipped_after_a_while_and_says_so()
         }
     };
     assert!(matches!(&skip, Ok(SessionEntry::Skip(header)) if header.sequence == sequence), "{skip:?}");
-    let header =
-        ReplyHeader { sequence, index: Index(9), event_index: Index::ZERO, outcome: ReplyOutcome::Skipped };
+    let header = ReplyHeader {
+        sequence,
+        index: EntryNumber(9),
+        event_index: EntryNumber::ZERO,
+        outcome: ReplyOutcome::Skipped,
+    };
     rig.respond(MAIN, ClientResponse::Reply(header, Bytes::new()));
     let ended = rig.drain().into_iter().find_map(|output| match output {
         Output::Completed(ended, result) => Some((ended, result)),

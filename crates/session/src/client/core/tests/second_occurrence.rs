@@ -5,8 +5,8 @@
 
 use std::ops::RangeInclusive;
 
-use atomix_protocol::Term;
 use atomix_protocol::access::Limit;
+use atomix_protocol::{EntryNumber, Term};
 
 use super::leader::{APPLIED, Script, command_in, healthy, ignores_calls, only_attaches};
 use super::*;
@@ -224,7 +224,7 @@ fn reconnect(rig: &mut Rig) -> Vec<Output> {
 fn apply_commands(rig: &mut Rig) {
     for sequence in rig.core.window.lowest_unanswered().0..=rig.core.window.last_submitted().0 {
         let (sequence, outcome) = (Sequence(sequence), ReplyOutcome::Applied);
-        let header = ReplyHeader { sequence, index: APPLIED, event_index: Index::ZERO, outcome };
+        let header = ReplyHeader { sequence, index: APPLIED, event_index: EntryNumber::ZERO, outcome };
         rig.respond(LinkId(rig.core.last_link), ClientResponse::Reply(header, Bytes::new()));
     }
 }

@@ -1,9 +1,9 @@
 //! Tests for spare connections (S18). A spare is only an optimization, so whatever goes wrong with one, the
 //! client must soon continue as it would without it.
 
-use atomix_protocol::Term;
 use atomix_protocol::access::Denial;
 use atomix_protocol::spares::{Announcement, Invitation};
+use atomix_protocol::{EntryNumber, Index, Term};
 
 use super::*;
 
@@ -308,7 +308,7 @@ fn s18_a_late_confirmation_of_the_leader_ends_the_search_which_began_no_later() 
         let [.., ClientRequest::Attach(attach), ClientRequest::KeepAlive(_)] = &sent[..] else {
             panic!("{sent:?}")
         };
-        assert_eq!(attach.last_event, Index::ZERO);
+        assert_eq!(attach.last_event, EntryNumber::ZERO);
         rig.respond(MAIN, attached());
         assert_eq!(rig.core.bound_link(), Some(MAIN));
         let mut sent = rig.drain().into_iter().filter_map(request);

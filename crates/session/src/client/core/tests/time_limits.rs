@@ -1,8 +1,8 @@
 //! Tests how long the core waits for frozen servers, and for busy ones.
 
-use atomix_protocol::Term;
 use atomix_protocol::relay::Destination;
 use atomix_protocol::spares::{Announcement, Invitation};
+use atomix_protocol::{Index, Term};
 
 use super::*;
 

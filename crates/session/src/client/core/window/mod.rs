@@ -11,7 +11,7 @@ use atomix_protocol::access::Limit;
 use atomix_protocol::client::NotLogged;
 use atomix_protocol::envelope::Envelope;
 use atomix_protocol::session::CommandHeader;
-use atomix_protocol::{Index, InstanceId, LocalTime, Sequence, SessionId};
+use atomix_protocol::{EntryNumber, InstanceId, LocalTime, Sequence, SessionId};
 use bytes::Bytes;
 
 use super::admission::waiting_size;
@@ -45,10 +45,11 @@ pub(super) struct Window {
     bytes_in_flight: usize,
     /// The first and last sequence numbers of each stream that has unreported results.
     streams: BTreeMap<Stream, (Sequence, Sequence)>,
-    /// The log index up to which all events have been delivered.
-    events: Index,
-    /// The commands whose responses are waiting for an event to be delivered, ordered by that event's index.
-    waiting: BTreeSet<(Index, Sequence)>,
+    /// The entry number up to which all events have been delivered.
+    events: EntryNumber,
+    /// The commands whose responses are waiting for an event to be delivered, ordered by that event's entry
+    /// number.
+    waiting: BTreeSet<(EntryNumber, Sequence)>,
     /// The deadlines of the commands whose results haven't been reported.
     deadlines: Ascending<(LocalTime, Sequence)>,
     /// The number of commands that were sent and haven't been answered.
@@ -80,8 +81,8 @@ struct Command {
 #[derive(Debug)]
 struct Answer {
     result: Result<Outcome, SessionError>,
-    /// The index of the event that must be delivered before the result is reported.
-    event: Index,
+    /// The entry number of the event that must be delivered before the result is reported.
+    event: EntryNumber,
 }
 
 impl Window {
@@ -208,7 +209,7 @@ impl Window {
         from: Sequence,
         through: Sequence,
         session: SessionId,
-        acknowledged_event: Index,
+        acknowledged_event: EntryNumber,
         mut send: impl FnMut(CommandHeader, Option<&[u8]>),
     ) {
         let lowest_unanswered = self.lowest;
@@ -238,7 +239,7 @@ impl Window {
         &mut self,
         sequence: Sequence,
         result: Result<Outcome, SessionError>,
-        event: Index,
+        event: EntryNumber,
     ) -> Option<Stream> {
         // Ignore a duplicate response, or a response to a command that was never sent.
         let command =
@@ -257,7 +258,7 @@ impl Window {
 
     /// Records that all events up to `through` were delivered, and returns the streams whose results were
     /// waiting for them.
-    pub(super) fn release(&mut self, through: Index) -> Vec<Stream> {
+    pub(super) fn release(&mut self, through: EntryNumber) -> Vec<Stream> {
         self.events = through;
         let ready = self.waiting.extract_if(..=(through, Sequence(u64::MAX)), |_| true);
         let ready: BTreeSet<Sequence> = ready.map(|(_, sequence)| sequence).collect();

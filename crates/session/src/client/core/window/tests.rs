@@ -7,10 +7,10 @@ use atomix_protocol::session::SessionEntry;
 use super::*;
 
 const SESSION: SessionId = SessionId(7);
-const NONE: Index = Index::ZERO;
+const NONE: EntryNumber = EntryNumber::ZERO;
 
 fn done(index: u64) -> Result<Outcome, SessionError> {
-    Ok(Outcome { index: Index(index), body: Bytes::new() })
+    Ok(Outcome { index: EntryNumber(index).to_application(), body: Bytes::new() })
 }
 
 /// A command of an instance; zero for none.
@@ -27,7 +27,7 @@ fn send_all(window: &mut Window) -> Vec<Bytes> {
         window.admit_next();
     }
     let mut entries = Vec::new();
-    window.send(Sequence::ZERO, window.last_submitted(), SESSION, Index(3), |header, body| {
+    window.send(Sequence::ZERO, window.last_submitted(), SESSION, EntryNumber(3), |header, body| {
         let command = |body| SessionEntry::Command(header, Bytes::copy_from_slice(body));
         entries.push(body.map_or(SessionEntry::Skip(header), command).encode());
     });
@@ -60,13 +60,13 @@ fn answered(
     window: &mut Window,
     sequence: Sequence,
     result: Result<Outcome, SessionError>,
-    event: Index,
+    event: EntryNumber,
 ) -> Vec<Ending> {
     let stream = window.answer(sequence, result, event);
     report(window, stream)
 }
 
-fn release(window: &mut Window, through: Index) -> Vec<Ending> {
+fn release(window: &mut Window, through: EntryNumber) -> Vec<Ending> {
     let streams = window.release(through);
     report(window, streams)
 }
@@ -114,15 +114,15 @@ fn s11_e6_a_held_reply_holds_back_only_its_own_handle() {
 #[test]
 fn q2_a_reply_waits_for_its_event_and_holds_back_what_is_behind_it() {
     let mut window = sent(&[5, 6, 5, 5]);
-    assert_eq!(release(&mut window, Index(9)), []);
-    assert_eq!(answered(&mut window, Sequence(1), done(11), Index(11)), []);
-    assert_eq!(sequences(&answered(&mut window, Sequence(2), done(12), Index(9))), [2]);
-    assert_eq!(answered(&mut window, Sequence(3), done(13), Index(9)), [], "S11");
-    assert_eq!(answered(&mut window, Sequence(4), done(14), Index(14)), []);
-    assert_eq!(release(&mut window, Index(10)), []);
+    assert_eq!(release(&mut window, EntryNumber(9)), []);
+    assert_eq!(answered(&mut window, Sequence(1), done(11), EntryNumber(11)), []);
+    assert_eq!(sequences(&answered(&mut window, Sequence(2), done(12), EntryNumber(9))), [2]);
+    assert_eq!(answered(&mut window, Sequence(3), done(13), EntryNumber(9)), [], "S11");
+    assert_eq!(answered(&mut window, Sequence(4), done(14), EntryNumber(14)), []);
+    assert_eq!(release(&mut window, EntryNumber(10)), []);
     assert_eq!((window.lowest_unanswered(), window.awaits_answer()), (Sequence(1), false));
-    assert_eq!(sequences(&release(&mut window, Index(11))), [1, 3]);
-    assert_eq!(sequences(&release(&mut window, Index(14))), [4]);
+    assert_eq!(sequences(&release(&mut window, EntryNumber(11))), [1, 3]);
+    assert_eq!(sequences(&release(&mut window, EntryNumber(14))), [4]);
     assert!(window.is_empty() && window.waiting.is_empty());
 }
 
@@ -154,13 +154,13 @@ fn s4_q2_past_its_deadline_a_reply_does_not_overtake_its_event() {
     let first = window.submit(Bytes::new(), Some(at(10)));
     let second = window.submit(Bytes::new(), None);
     send_all(&mut window);
-    assert_eq!(answered(&mut window, first, done(8), Index(8)), []);
+    assert_eq!(answered(&mut window, first, done(8), EntryNumber(8)), []);
     assert_eq!(answered(&mut window, second, done(9), NONE), []);
     let endings = time_out(&mut window);
     assert!(matches!(endings[0], (Sequence(1), Err(SessionError::Unknown(_)))), "{endings:?}");
     assert_eq!(endings[1..], [(second, done(9))], "the earlier result was reported before");
     assert!(window.is_empty() && window.waiting.is_empty());
-    assert_eq!(release(&mut window, Index(8)), []);
+    assert_eq!(release(&mut window, EntryNumber(8)), []);
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn s5_the_end_of_the_session_keeps_outcomes_apart() {
     let mut window = sent(&[0, 0, 0]);
     window.submit(Bytes::new(), None);
     assert_eq!(answered(&mut window, Sequence(2), done(2), NONE), []);
-    assert_eq!(answered(&mut window, Sequence(3), done(3), Index(3)), []);
+    assert_eq!(answered(&mut window, Sequence(3), done(3), EntryNumber(3)), []);
     let endings = window.abandon();
     assert!(matches!(endings[0], (Sequence(1), Err(SessionError::Unknown(_)))));
     assert_eq!(endings[1], (Sequence(2), done(2)));
@@ -178,7 +178,7 @@ fn s5_the_end_of_the_session_keeps_outcomes_apart() {
         "a known result is reported, even if its event is missing"
     );
     assert_eq!(endings[3], (Sequence(4), Err(SessionError::NotDone(NotDone::SessionEnded))));
-    assert!(!window.awaits_answer() && release(&mut window, Index(9)).is_empty());
+    assert!(!window.awaits_answer() && release(&mut window, EntryNumber(9)).is_empty());
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn e2_commands_carry_the_acknowledgement() {
     let Ok(SessionEntry::Command(header, _)) = SessionEntry::decode(&send_all(&mut window)[0]) else {
         panic!("a command")
     };
-    assert_eq!((header.sequence, header.acknowledged_event), (Sequence(1), Index(3)));
+    assert_eq!((header.sequence, header.acknowledged_event), (Sequence(1), EntryNumber(3)));
 }
 
 #[test]
