@@ -3,13 +3,17 @@
 use std::io;
 use std::sync::Arc;
 use std::task::{Wake, Waker};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use atomix_host::{Blocking, Host, Jumps, LocalTime, Step, System};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout};
+
+/// The date at boot, in Unix time (2027-01-15 08:00:00 UTC). The real date would give every run of a test
+/// different IDs and fencing tokens. This one starts them above 2^32, as in production (L33).
+const BOOT_DATE: Duration = Duration::from_secs(1_800_000_000);
 
 /// A host that reads the time from a tokio runtime, and runs blocking work as tasks on that runtime.
 ///
@@ -34,9 +38,8 @@ impl Host for PausedHost {
         LocalTime::ZERO + self.boot.elapsed()
     }
 
-    /// The real date would give every run of a test different IDs and fencing tokens.
     fn wall_clock(&self) -> Option<SystemTime> {
-        None
+        Some(UNIX_EPOCH + BOOT_DATE + self.now().since(LocalTime::ZERO))
     }
 
     fn jumps(&self) -> Jumps {

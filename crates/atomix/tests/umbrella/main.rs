@@ -2,5 +2,6 @@
 //!
 //! All tests share one executable, because each additional executable would have to be linked separately.
 
+mod numbers;
 mod stored_values;
 mod threads;
