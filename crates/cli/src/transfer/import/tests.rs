@@ -1,5 +1,4 @@
-//! Tests how an import raises the numbers of a cluster that is far behind the exported one. A cluster in
-//! virtual time has no date, so its numbers start at one, like those of a cluster that version 0.1.6 formed.
+//! Tests how an import raises the numbers of a cluster that is far behind the exported one.
 
 use atomix::permissions::Rule;
 use atomix::{Cluster, Right, new_token};
@@ -7,8 +6,8 @@ use clap::Parser;
 
 use super::*;
 
-/// The number at which a cluster starts in January 2027.
-const FAR: u64 = 32_000_000_000;
+/// A number far above the one at which a cluster starts in virtual time.
+const FAR: u64 = 100_000_000_000;
 
 #[derive(Parser)]
 struct Line {
@@ -40,8 +39,9 @@ async fn l33_an_import_skips_ahead_while_clients_keep_working() {
     let held = other.lock("/held").await.unwrap().lock().await.unwrap();
     let map = other.map::<u32, u32>("/map").await.unwrap();
     let mut changes = map.watch().await.unwrap();
+    let start = token(&atomix).await;
     import_from(&atomix, FAR, &["--dry-run"]).await.unwrap();
-    assert!(token(&atomix).await < 1_000);
+    assert!(token(&atomix).await < start + 1_000);
     for index in [FAR, FAR, 2 * FAR] {
         import_from(&atomix, index, &[]).await.unwrap();
         assert!((index..index + 1_000).contains(&token(&other).await));
@@ -63,6 +63,7 @@ async fn l33_only_an_administrator_skips_and_only_within_53_bits() {
     let rules = [Rule::new("anonymous", Right::Manage, "/"), Rule::new("shop", Right::Manage, "/shop")];
     permissions.add_all(rules.to_vec()).await.unwrap();
     let tenant = cluster.client_builder().token(secret).connect(cluster.addresses()).await.unwrap();
+    let start = token(&atomix).await;
     for (client, index, remedy) in
         [(&tenant, FAR, "`manage` permission at /"), (&atomix, 1 << 41, "atomix restore")]
     {
@@ -70,7 +71,7 @@ async fn l33_only_an_administrator_skips_and_only_within_53_bits() {
         assert!(message.contains(remedy) && message.contains("nothing was imported"), "{message}");
     }
     assert!(!atomix.skip_past(atomix::Index(1 << 41)).await.unwrap());
-    assert!(token(&atomix).await < 1_000);
-    import_from(&tenant, 12_000, &[]).await.unwrap();
-    assert!(token(&atomix).await > 12_000);
+    assert!(token(&atomix).await < start + 1_000);
+    import_from(&tenant, start + 12_000, &[]).await.unwrap();
+    assert!(token(&atomix).await > start + 12_000);
 }
