@@ -192,7 +192,6 @@ class Feed:
                 raise request.refusal(reply)
             if b"text/event-stream" not in wire.headers.get(b"content-type", b""):
                 raise ConnectionError("the response isn't an event stream")
-            wire.check_tagged()
             self._transport.has_reached_cluster = True
             await self._parse(request, wire)
         raise ConnectionError("the event stream ended")
@@ -210,6 +209,8 @@ class Feed:
                         Reply(json.loads(fields["data"])["status"], fields["data"].encode())
                     )
                 if "event" in fields:
+                    # Not earlier, because a proxy may answer with an empty stream while the servers are down.
+                    wire.check_tagged()
                     data = json.loads(fields["data"])
                     if b'"$' in event:
                         data = untag(data) if fields["event"] in _VALUE_EVENTS else untag_response(data)
