@@ -2,7 +2,7 @@
 //!
 //! A session already ensures that each of its commands is applied only once. That isn't enough for a gateway,
 //! because its caller may retry a request through another gateway, which has a different session. The servers
-//! therefore keep an idempotency record for each key, with the log index and the response of
+//! therefore keep an idempotency record for each key, with the entry number and the response of
 //! the original write. A retry gets that index and response, and changes nothing.
 //!
 //! This module is intended for gateways rather than applications. A [`KeyedRequest`] covers a single command,

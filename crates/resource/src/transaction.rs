@@ -67,7 +67,7 @@
 //!
 //! # Events
 //!
-//! All events from one transaction have the same log index. A view shows either all of a transaction's
+//! All events from one transaction have the same entry number. A view shows either all of a transaction's
 //! changes to its resource or none of them.
 //!
 //! A watch receives one change for each key or value that changed, even if the transaction wrote it several

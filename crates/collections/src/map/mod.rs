@@ -20,8 +20,8 @@
 //! [`DistributedMap::update`], which is atomic. For example, if two clients increment a counter with `update`
 //! at the same time, both increments are counted.
 //!
-//! Every entry also has a [`Version`], which is the log index of its last write. You can pass the version to
-//! [`DistributedMap::replace_if`] or [`DistributedMap::remove_if`] to change the entry only if nobody has
+//! Every entry also has a [`Version`], which is the entry number of its last write. You can pass the version
+//! to [`DistributedMap::replace_if`] or [`DistributedMap::remove_if`] to change the entry only if nobody has
 //! written it since you read it:
 //!
 //! ```

@@ -190,7 +190,7 @@ pub enum GroupEvent {
     Task {
         /// The sequence number of the [`Serve`] command that the task is for.
         serve: Sequence,
-        /// The log index that identifies the task.
+        /// The entry number that identifies the task.
         task: Index,
         /// The name of the task's type.
         name: String,

@@ -139,7 +139,7 @@ impl Caller {
         Caller { writer: Link::new(builder, servers, &local), reads, local, is_anonymous, verdict }
     }
 
-    /// Sends a command to the store, and returns its log index and response.
+    /// Sends a command to the store, and returns its entry number and response.
     ///
     /// A leader change only delays the command, because the session resends it and the cluster applies it
     /// exactly once.

@@ -26,7 +26,7 @@ const NO_COPY_PAUSE: Duration = Duration::from_millis(100);
 /// The empty store that reads see until the resource is created.
 static EMPTY: LazyLock<Store> = LazyLock::new(Store::default);
 
-/// An immutable copy of the store at one log index.
+/// An immutable copy of the store at one entry number.
 ///
 /// A view keeps its whole history in memory, even after a compaction, so you must not hold one while waiting
 /// for a client.

@@ -30,8 +30,8 @@ const LEADER_CHANGE_GRACE: Duration = Duration::from_secs(15);
 /// etcd takes longer to elect a leader and then extends leases by an election timeout, and the timeouts of
 /// its clients rely on that extra time.
 const MARGIN: Duration = Duration::from_secs(2);
-/// An odd multiplier that scatters log indexes across the whole ID space, so that generated lease IDs rarely
-/// collide with IDs that clients choose.
+/// An odd multiplier that scatters entry numbers across the whole ID space, so that generated lease IDs
+/// rarely collide with IDs that clients choose.
 const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -49,8 +49,8 @@ atomix::resource::operations! {
         17: Reclaim(revision: i64) -> () [frees],
     }
     queries {
-        /// An empty query that is sent only to learn a log index. Once a local copy has reached the index in
-        /// the response, it can serve a linearizable read.
+        /// An empty query that is sent only to learn an entry number. Once a local copy has reached the index
+        /// in the response, it can serve a linearizable read.
         12: Barrier() -> (),
     }
 }

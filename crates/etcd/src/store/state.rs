@@ -29,7 +29,7 @@ const PRUNED_PER_ENTRY: usize = 1_000;
 /// constant applies in memory, and the second in a snapshot.
 const MEMORY_OVERHEAD: usize = 384;
 const SNAPSHOT_OVERHEAD: usize = 16;
-/// After a restore, the first log index is divided by this number to get the store's new revision.
+/// After a restore, the first entry number is divided by this number to get the store's new revision.
 ///
 /// That index is the time in microseconds since 2020, so the revision stays ahead of a cluster that averaged
 /// up to 50,000 writes per second. Until 2083, the revision also fits in 14 digits, which is as many as Lua
@@ -202,7 +202,7 @@ impl Store {
         }
         let by_clock = (first.0 / INDEXES_PER_REVISION).cast_signed();
         // The revision may already be higher than `by_clock`, because of an import or a restore with 0.1.2.
-        // In that case, advance it in proportion to the number of log indexes that the restore skipped.
+        // In that case, advance it in proportion to the number of entry numbers that the restore skipped.
         let ahead = self.revision.saturating_add_unsigned(skipped / INDEXES_PER_REVISION);
         // Cap the revision well below the maximum, so that later writes can't make it overflow.
         self.skip_to(if by_clock > self.revision { by_clock } else { ahead.min(i64::MAX / 4 * 3) });

@@ -2,8 +2,8 @@
 //!
 //! Where their released field names differ, each of them adds those fields itself.
 //!
-//! Every number that Atomix generates must either fit in [`MAX_EXACT`] or be a [`TaskNumber`]. Log indexes
-//! fit. Task IDs and tokens are multiples of log indexes, and can be too large after a restore.
+//! Every number that Atomix generates must either fit in [`MAX_EXACT`] or be a [`TaskNumber`]. Entry numbers
+//! fit. Task IDs and tokens are multiples of entry numbers, and can be too large after a restore.
 
 mod clients;
 mod data;

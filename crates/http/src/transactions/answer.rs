@@ -65,7 +65,7 @@ pub(crate) fn list(answers: &[Answer]) -> Any {
 pub struct Report {
     /// The version shared by all of the transaction's writes, or `None` if its `then` list is empty.
     pub version: Option<Index>,
-    /// The log index at which the transaction checked its conditions and performed its reads.
+    /// The entry number at which the transaction checked its conditions and performed its reads.
     pub index: Index,
     /// The results of the `read` list.
     pub reads: Vec<Answer>,

@@ -37,8 +37,8 @@ pub(crate) fn deleted() -> Outcome {
 
 /// A future for the reply to an operation that has already been submitted.
 ///
-/// The future resolves to a log index and the reply. For a command, the index is that of the command's log
-/// entry. For a query, it is that of the last entry applied to the state that the query read.
+/// The future resolves to an entry number and the reply. For a command, the index is that of the command's
+/// log entry. For a query, it is that of the last entry applied to the state that the query read.
 #[must_use = "the operation was already submitted, but you must await this future to get its result"]
 pub struct Call<T> {
     pub(crate) untyped: UntypedCall,
@@ -67,7 +67,7 @@ pub(crate) struct UntypedCall {
 }
 
 impl<T: DeserializeOwned> Call<T> {
-    /// Waits for the reply and returns it without the log index.
+    /// Waits for the reply and returns it without the entry number.
     ///
     /// # Errors
     /// Returns the same error as awaiting the call directly, converted to `E`.

@@ -61,8 +61,8 @@ pub async fn check_completions(session: &dyn Session) -> Result<(), ResourceErro
     }
 }
 
-/// Submits a delegation command immediately. The returned future resolves to the command's log index and the
-/// response.
+/// Submits a delegation command immediately. The returned future resolves to the command's entry number and
+/// the response.
 ///
 /// # Errors
 #[doc = crate::errors_doc!(effect)]

@@ -39,8 +39,8 @@ pub(crate) const FOREIGN_GUARD: &str =
 
 /// Returns `true` if a guard from `issuing_cluster` is known to come from a different cluster than `session`.
 ///
-/// Only the client can detect this mistake. A token consists of two log indexes, so the servers would accept
-/// it if one of their own locks happened to issue the same numbers.
+/// Only the client can detect this mistake. A token consists of two entry numbers, so the servers would
+/// accept it if one of their own locks happened to issue the same numbers.
 pub(crate) fn is_foreign(issuing_cluster: Option<ClusterId>, session: &dyn Session) -> bool {
     issuing_cluster.is_some_and(|issuer| session.cluster().is_some_and(|own| own != issuer))
 }

@@ -31,7 +31,7 @@ pub trait Keyable {
 pub enum Finding {
     /// The key was new, and the servers stored an idempotency record for this request.
     Recorded,
-    /// An earlier request already performed the write, so this request received the original log index and
+    /// An earlier request already performed the write, so this request received the original entry number and
     /// reply. The bytes are the note that was stored in the idempotency record.
     Replayed(Bytes),
     /// An earlier request finished without writing anything, and stored this note in the idempotency record.

@@ -136,7 +136,7 @@ pub fn exists(
     }
 }
 
-/// Appends a command that has no effect to the log, and returns its log index.
+/// Appends a command that has no effect to the log, and returns its entry number.
 ///
 /// The client needs the `read` permission for `path`.
 #[doc(hidden)]

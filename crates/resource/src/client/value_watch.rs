@@ -49,7 +49,7 @@ type Resubscribe<T> = Box<dyn FnOnce(Values<T>) -> Resubscribing<T, StreamEnd> +
 struct Values<T> {
     /// The value at the time the watch was registered. `None` once it has been returned, or if there is none.
     first: Option<T>,
-    /// The log index at which the watch was registered. Events up to this index predate the watch and are
+    /// The entry number at which the watch was registered. Events up to this index predate the watch and are
     /// skipped.
     since: Index,
     changes: EventStream<(Index, Result<T, Stop>)>,
@@ -261,7 +261,7 @@ impl<R: Resource, P: DeserializeOwned + Send + 'static, T: Send + 'static> Watch
         let events = handle.sized_events(move |index, event, bytes| match event.map(read) {
             Ok(WatchEvent::Value(value)) => feed.push_sized((index, Ok(value)), bytes),
             Ok(WatchEvent::Nothing) => {}
-            // Don't end the stream yet, but queue the `Lagged` error with its log index. If that index
+            // Don't end the stream yet, but queue the `Lagged` error with its entry number. If that index
             // predates this watch, the error belongs to an older watch on the same instance and will be
             // skipped.
             Err(ResourceError::Lagged) => feed.push((index, Err(Stop::Lost(StreamEnd::Lagged)))),

@@ -55,7 +55,7 @@ impl State {
         guarded(ask).is_ok_and(|answer| answer.unwrap_or_else(is_latest))
     }
 
-    /// Records that a resource granted the current log index as a token.
+    /// Records that a resource granted the current entry number as a token.
     pub(crate) fn record_token(&mut self, cx: &EntryContext<'_>, resource: ResourceId) {
         // Tokens are normally recorded only after the fencing announcement, which asks each lock for its
         // current tokens. A custom lock that doesn't report its tokens can't provide them then, so record

@@ -45,7 +45,7 @@ pub(crate) struct Revocations {
     /// Expelled sessions that are still open.
     #[serde(with = "crate::state::ordered")]
     expelled: OrdMap<SessionId, Expulsion>,
-    /// The most recent expelled sessions that ended, ordered by the log index at which they ended.
+    /// The most recent expelled sessions that ended, ordered by the entry number at which they ended.
     #[serde(with = "crate::state::ordered")]
     ended: OrdMap<(Index, SessionId), Expulsion>,
 }

@@ -37,7 +37,7 @@ pub struct Permissions {
     rules: Vec<Rule>,
     /// The access tokens, keyed by their hashes.
     tokens: BTreeMap<[u8; 32], TokenInfo>,
-    /// The log index of the last change, which serves as the version of the permissions.
+    /// The entry number of the last change, which serves as the version of the permissions.
     pub(crate) changed: Index,
 }
 

@@ -8,8 +8,8 @@ use std::cell::{Cell, RefCell};
 use atomix_protocol::{InstanceId, SessionId};
 use rand::rngs::Xoshiro256PlusPlus;
 
-/// The values (*answers*) that one call got from its context, other than the log index, the time and the code
-/// revision.
+/// The values (*answers*) that one call got from its context, other than the entry number, the time and the
+/// code revision.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Answers {
     /// The answers in the order in which they were returned, each converted to one or more numbers.

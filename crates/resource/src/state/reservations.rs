@@ -28,7 +28,7 @@ const FIRST: Caller = Caller { session: SessionId(0), instance: InstanceId(0), s
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "SnapshotForm", into = "SnapshotForm")]
 pub struct Reservations {
-    /// All reservations, each with the log index of the command that requested it.
+    /// All reservations, each with the entry number of the command that requested it.
     requests: OrdMap<Caller, (Index, ReservationRequest)>,
     /// The reservations ordered by key and then by arrival. Invariant: derived from `requests`.
     queues: OrdSet<(KeyHash, Index, Caller)>,

@@ -165,7 +165,7 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     /// counters, such as a version number, you should add `skipped` to that counter so that no value is
     /// issued twice.
     ///
-    /// `skipped` is the number of log indexes that the new cluster jumps over. It is larger than the number
+    /// `skipped` is the number of entry numbers that the new cluster jumps over. It is larger than the number
     /// of entries that the old cluster can have written after this state. If you restore the same backup
     /// again later, `skipped` is larger still.
     ///

@@ -82,9 +82,9 @@ pub enum GrantEvent<G> {
         /// The resource's decision on the request.
         verdict: Verdict<G>,
     },
-    /// All grants up to and including a log index were revoked. Their holders must release them.
+    /// All grants up to and including an entry number were revoked. Their holders must release them.
     Revoked {
-        /// The log index of the newest revoked grant.
+        /// The entry number of the newest revoked grant.
         through: Index,
     },
 }

@@ -91,7 +91,7 @@ pub(crate) enum Verdict {
     Recorded,
     /// The command changed nothing and left no record, so a retry may succeed.
     NotRecorded,
-    /// The command was already applied at this log index, and was recorded with this note.
+    /// The command was already applied at this entry number, and was recorded with this note.
     Replayed(Index, Bytes),
     /// The key was already recorded without a command. The record holds this note.
     Noted(Bytes),

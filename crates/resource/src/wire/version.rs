@@ -5,7 +5,7 @@ use std::fmt;
 use atomix_protocol::Index;
 use serde::{Deserialize, Serialize};
 
-/// The version of an entry or value, which is the log index of the write that set it.
+/// The version of an entry or value, which is the entry number of the write that set it.
 ///
 /// A greater version always belongs to a newer write, even if you compare versions of different keys or
 /// resources.
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 pub struct Version(Index);
 
 impl Version {
-    /// Returns the log index of the write that this version identifies.
+    /// Returns the entry number of the write that this version identifies.
     #[must_use]
     pub fn index(self) -> Index {
         self.0

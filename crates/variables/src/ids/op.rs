@@ -9,7 +9,7 @@ operations! {
     /// The set of commands that an ID generator supports.
     pub struct IdOperations;
     commands {
-        /// Reserves a block of IDs. The client derives the block from this command's log index.
+        /// Reserves a block of IDs. The client derives the block from this command's entry number.
         1: Take() -> () [without_data],
     }
     queries {}

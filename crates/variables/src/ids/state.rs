@@ -7,7 +7,7 @@ use super::op::{IdOperations, Take};
 
 /// The replicated state of an ID generator.
 ///
-/// The state is empty, because IDs are derived from log indexes, which are already unique.
+/// The state is empty, because IDs are derived from entry numbers, which are already unique.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Ids;
 

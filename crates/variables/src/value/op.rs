@@ -59,7 +59,7 @@ pub enum When {
 pub struct Held {
     /// The encoded value.
     pub value: Bytes,
-    /// The log index of the command that wrote the value.
+    /// The entry number of the command that wrote the value.
     pub version: Index,
 }
 

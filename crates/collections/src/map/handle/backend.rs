@@ -31,7 +31,7 @@ pub(super) enum MapBackend {
     Legacy(Handle<MapState>),
 }
 
-/// The future of a write that was already submitted. It resolves to the write's log index and result.
+/// The future of a write that was already submitted. It resolves to the write's entry number and result.
 pub(crate) type WriteFuture<T> = Pin<Box<dyn Future<Output = Result<(Index, T), MapError>> + Send>>;
 
 /// A single-key write that was submitted and is waiting for its response.
@@ -41,7 +41,7 @@ pub(crate) struct PendingWrite {
     encoding: Encoding,
 }
 
-/// Resolves to a write's log index, whether the write took effect, and the key's previous entry.
+/// Resolves to a write's entry number, whether the write took effect, and the key's previous entry.
 pub(crate) enum WriteReply {
     /// An ordinary write to a table. This is by far the most common case, so it isn't boxed.
     Plain(Call<Result<Written, MapRefusal>>),

@@ -47,7 +47,7 @@ pub enum MapChange<K, V> {
         key: K,
         /// The key's last value and its version.
         old: Versioned<V>,
-        /// The version (log index) at which the key was removed.
+        /// The version (entry number) at which the key was removed.
         version: Version,
     },
     /// The map was cleared.
@@ -55,7 +55,7 @@ pub enum MapChange<K, V> {
     /// A stream that watches a single key only receives this change if the key existed. A stream that watches
     /// a range may receive it even if the range was already empty.
     Cleared {
-        /// The version (log index) at which the map was cleared.
+        /// The version (entry number) at which the map was cleared.
         version: Version,
     },
 }

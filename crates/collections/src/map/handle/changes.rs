@@ -73,7 +73,7 @@ enum Phase {
 /// A page of existing entries for a stream that uses `current_first`.
 ///
 /// The map can change while the stream reads its pages. To decide what to do with a change, we compare its
-/// log index with the index at which the page was read:
+/// entry number with the index at which the page was read:
 ///
 /// - If the change is no newer than the page and an earlier page covered its key, the stream yields the
 ///   change before this page.
@@ -83,7 +83,7 @@ enum Phase {
 ///
 /// As a result, the items yielded so far always describe a state that those keys really had.
 struct CurrentPage {
-    /// The log index at which the page was read. Every event up to this index arrived before the page did.
+    /// The entry number at which the page was read. Every event up to this index arrived before the page did.
     at: Index,
     /// The last key of the previous page, or `None` if this is the first page.
     shown: Option<Bytes>,

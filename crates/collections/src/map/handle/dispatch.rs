@@ -5,8 +5,8 @@
 //! the matching streams.
 //!
 //! A stream must not yield changes from before its own watch was registered, but the instance can receive
-//! such changes on behalf of older watches. Each stream therefore drops all events up to the log index of its
-//! registration.
+//! such changes on behalf of older watches. Each stream therefore drops all events up to the entry number of
+//! its registration.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -19,8 +19,8 @@ use crate::map::error::WatchEnd;
 use crate::map::table::op::{MapEvent, Scope};
 use crate::map::table::spans::Spans;
 
-/// An event and its log index. An `Err` takes the event's place if it couldn't be decoded, or if the servers
-/// dropped events because the watch lagged.
+/// An event and its entry number. An `Err` takes the event's place if it couldn't be decoded, or if the
+/// servers dropped events because the watch lagged.
 pub(super) type IndexedEvent = (Index, Result<MapEvent, WatchEnd>);
 
 /// The registry of an open map's streams in one session. It is shared by the map's clones and their streams.

@@ -131,8 +131,8 @@ impl Scope {
 
 /// An event that tells watchers about a change to a map.
 ///
-/// The event's log index is the version of the change. An open instance of the map receives each event only
-/// once, even if several of its watches cover the change.
+/// The event's entry number is the version of the change. An open instance of the map receives each event
+/// only once, even if several of its watches cover the change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MapEvent {
     /// A new key was added.
@@ -169,7 +169,7 @@ pub enum MapEvent {
 pub struct Entry {
     /// The encoded value.
     pub value: Bytes,
-    /// The log index of the command that wrote the value.
+    /// The entry number of the command that wrote the value.
     pub version: Index,
 }
 

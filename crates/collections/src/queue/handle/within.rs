@@ -72,8 +72,8 @@ impl<T: Serialize + DeserializeOwned> QueueWithin<'_, T> {
 
     /// Adds an item when the transaction commits.
     ///
-    /// This method can't use `Push`. In a queue that isn't extended, `Push` uses the log index as the item's
-    /// ID, and all operations in a transaction have the same index.
+    /// This method can't use `Push`. In a queue that isn't extended, `Push` uses the entry number as the
+    /// item's ID, and all operations in a transaction have the same index.
     fn enqueue<Q: Serialize + ?Sized>(
         &self,
         method: &'static str,

@@ -29,8 +29,8 @@ const MAX_STREAKS: usize = 128;
 pub(super) struct Health {
     #[serde(with = "atomix_resource::ordered")]
     streaks: OrdMap<SessionId, Streak>,
-    /// Maps each failed task to the worker that failed it most recently, and the log index of that failure.
-    /// Invariant: the task is waiting or in progress.
+    /// Maps each failed task to the worker that failed it most recently, and the entry number of that
+    /// failure. Invariant: the task is waiting or in progress.
     #[serde(with = "atomix_resource::ordered")]
     failures: OrdMap<Index, (SessionId, Index)>,
 }
@@ -38,7 +38,7 @@ pub(super) struct Health {
 /// The failures of a worker since its last success.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Streak {
-    /// The log index of the first failure.
+    /// The entry number of the first failure.
     pub(super) since: Index,
     /// The number of tasks that the worker failed during this streak and that other workers then completed.
     pub(super) proofs: u32,

@@ -294,8 +294,8 @@ impl Queue {
 
     /// Allocates the next task ID or fencing token.
     ///
-    /// The number is derived from the log index, so a queue that is later created at the same path doesn't
-    /// reuse it. A queue that isn't extended uses the log index itself.
+    /// The number is derived from the entry number, so a queue that is later created at the same path doesn't
+    /// reuse it. A queue that isn't extended uses the entry number itself.
     fn next_number(&mut self, cx: &Context<'_>) -> Index {
         let Some(last) = &mut self.extension.last_number else { return cx.index() };
         *last = last.plus(1).max(Index(cx.index().0.saturating_mul(BATCH_TASKS as u64)));

@@ -25,7 +25,7 @@ pub(super) struct WorkerRecord {
     /// The worker counts as present until this time, even while it is between two tasks and has no open
     /// request.
     pub(super) present_until: ClusterTime,
-    /// The log index of the worker's last success. Only the rule of version 0.1.5 reads this field.
+    /// The entry number of the worker's last success. Only the rule of version 0.1.5 reads this field.
     pub(super) last_success: Index,
     /// The number of different tasks that the worker has failed since its last success.
     pub(super) failed_tasks: u32,

@@ -20,7 +20,7 @@ pub(super) struct Joined {
     /// The session in which the client joined.
     session: Weak<dyn Session>,
     instance: InstanceId,
-    /// The log index of the `Join` command.
+    /// The entry number of the `Join` command.
     pub(super) since: Index,
     /// The handles that the application used to join. The client remains a member as long as any of them
     /// exists.
@@ -70,7 +70,7 @@ pub(super) struct Membership {
     /// Set if the application called `leave`, but the session ended before the command took effect. The
     /// cluster may still list this member, although the client won't rejoin automatically.
     pub(super) departed: Option<Joined>,
-    /// The log index of the most recent event that ended this client's membership.
+    /// The entry number of the most recent event that ended this client's membership.
     pub(super) dismissed: Index,
     /// The number of times that the client has left the group. A command records this count when it is
     /// submitted, so that it can later tell whether the client left while it was in flight.

@@ -1,7 +1,7 @@
 //! The table of a group's unfinished tasks, with its indexes and limits.
 //!
-//! A task is identified by the log index of its `Execute` command. It remains in the table until its result
-//! is sent to the caller, or until it is canceled or evicted.
+//! A task is identified by the entry number of its `Execute` command. It remains in the table until its
+//! result is sent to the caller, or until it is canceled or evicted.
 
 use std::collections::BTreeSet;
 

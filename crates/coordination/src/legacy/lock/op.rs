@@ -37,7 +37,7 @@ impl Copy for Cancel {}
 pub enum Acquired {
     /// The request acquired the lock.
     Granted {
-        /// The fencing token, which is the log index of the [`Acquire`].
+        /// The fencing token, which is the entry number of the [`Acquire`].
         token: Index,
     },
     /// The request is waiting for the lock.
@@ -57,7 +57,7 @@ pub enum LockEvent {
     Granted {
         /// The sequence number of the [`Acquire`].
         contender: Sequence,
-        /// The fencing token, which is the log index of this event.
+        /// The fencing token, which is the entry number of this event.
         token: Index,
     },
     /// The request timed out while it was waiting.

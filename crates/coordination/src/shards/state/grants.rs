@@ -37,7 +37,7 @@ impl Shards {
     }
 
     /// Asks processes to release the shards that they should no longer hold. Also offers each free shard to
-    /// its intended holder if the shard was assigned or released at log index `since` or later.
+    /// its intended holder if the shard was assigned or released at entry number `since` or later.
     pub(super) fn hand_over(&mut self, cx: &mut Context<'_>, since: Index) {
         if self.is_resizing() && self.grants.is_empty() {
             self.granted_count = self.count;

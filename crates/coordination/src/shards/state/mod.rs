@@ -58,7 +58,7 @@ const SLOT_BYTES: usize = 12;
 /// The estimated memory that the first nodes of the maps use, in bytes.
 const NODES_MEMORY: usize = 4 << 10;
 
-/// Identifies a member by the log index of the join that created it. Newer members have higher IDs.
+/// Identifies a member by the entry number of the join that created it. Newer members have higher IDs.
 type MemberId = Index;
 
 /// The server-side state of a shards resource: its shards, its members, and the current owner of each shard.

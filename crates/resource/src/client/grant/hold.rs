@@ -47,8 +47,8 @@ struct Grant {
     requests: Arc<dyn AnyRequests>,
     request: Sequence,
     index: Index,
-    /// All grants that were issued at or before this log index are revoked. This grant is therefore revoked
-    /// once the value reaches `index`.
+    /// All grants that were issued at or before this entry number are revoked. This grant is therefore
+    /// revoked once the value reaches `index`.
     revoked: watch::Receiver<Index>,
     /// Keeps `revoked` up to date if the resource revokes grants individually.
     _revocable: Option<Revocable>,

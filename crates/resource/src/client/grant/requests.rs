@@ -28,7 +28,7 @@ use crate::wire::revocation::notice_address;
 ///
 /// Implement this trait so that the resource's handle can use [`Requests`].
 pub trait Granting: Resource + Apply<Self::Leave> {
-    /// The data that the resource returns with a grant, in addition to the grant's log index.
+    /// The data that the resource returns with a grant, in addition to the grant's entry number.
     type Grant: Send + 'static;
 
     /// The command that releases a grant or cancels a waiting request. It is built from the request's
@@ -333,8 +333,8 @@ impl<S: Granting> Requests<S> {
     /// Immediately submits a request for a one-time grant, such as permission to pass a barrier. Unlike a
     /// lock, such a grant doesn't need to be released.
     ///
-    /// The resource doesn't keep track of such a grant, so the future resolves to the grant's log index and
-    /// data instead of a hold. Dropping the future cancels the request.
+    /// The resource doesn't keep track of such a grant, so the future resolves to the grant's entry number
+    /// and data instead of a hold. Dropping the future cancels the request.
     ///
     /// # Errors
     /// Fails for the same reasons as [`Requests::request`]. If the session ends during the wait, it is
@@ -499,10 +499,10 @@ pub(super) trait AnyRequests: Send + Sync {
     /// See [`Handle::hold_back_recovery_from`].
     fn guard(&self, location: &'static Location<'static>) -> Option<Guard>;
     fn resource(&self) -> ResourceId;
-    /// Returns a receiver that tracks revocations. All grants that were issued at or before the log index in
-    /// the receiver are revoked.
+    /// Returns a receiver that tracks revocations. All grants that were issued at or before the entry number
+    /// in the receiver are revoked.
     fn revoked(&self) -> watch::Receiver<Index>;
-    /// Returns a log index such that an operator revoked all grants that were issued at or before it.
+    /// Returns an entry number such that an operator revoked all grants that were issued at or before it.
     fn revoked_by_operator(&self) -> Index;
     /// Releases a grant or cancels a waiting request, and returns a future for the confirmation.
     fn leave(&self, request: Sequence) -> Pin<Box<dyn Future<Output = Result<(), ResourceError>> + Send>>;

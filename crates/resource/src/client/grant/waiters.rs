@@ -9,7 +9,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::requests::Denied;
 
-/// The outcome of a request: either the grant's log index and data, or the reason why it was denied.
+/// The outcome of a request: either the grant's entry number and data, or the reason why it was denied.
 pub(super) type Decision<G> = Result<(Index, G), Denied>;
 
 /// Tracks the requests that are waiting for a verdict, and which grants have been revoked.
@@ -20,7 +20,7 @@ pub(super) struct Waiters<G> {
     requests: Mutex<BTreeMap<Sequence, oneshot::Sender<Decision<G>>>>,
     /// All grants up to this index are revoked.
     revoked: watch::Sender<Index>,
-    /// An operator revoked all grants that were issued at or before this log index.
+    /// An operator revoked all grants that were issued at or before this entry number.
     revoked_by_operator: AtomicU64,
 }
 
@@ -59,7 +59,7 @@ impl<G> Waiters<G> {
         }
     }
 
-    /// Revokes all grants that were issued at or before the log index `through`. This includes grants that
+    /// Revokes all grants that were issued at or before the entry number `through`. This includes grants that
     /// the requesting tasks haven't received yet.
     pub(super) fn revoke(&self, through: Index) {
         self.revoked.send_if_modified(|revoked| {

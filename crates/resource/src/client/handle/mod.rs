@@ -408,7 +408,7 @@ impl<R: Resource> Handle<R> {
 
     /// Registers `sink` as a callback for every event that the resource publishes to this handle's instance.
     ///
-    /// The callback receives each event along with the log index at which it was published. It is dropped
+    /// The callback receives each event along with the entry number at which it was published. It is dropped
     /// when you drop the returned subscription, or when the session ends. Every handle that shares the
     /// instance can register its own callbacks.
     ///

@@ -38,7 +38,7 @@ const GATHERING: Duration = Duration::from_millis(25);
 pub struct Stored {
     /// The encoded value.
     pub value: Bytes,
-    /// The log index of the command that wrote the value.
+    /// The entry number of the command that wrote the value.
     pub version: Index,
 }
 

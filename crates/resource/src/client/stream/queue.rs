@@ -222,7 +222,7 @@ impl<T> EventStream<T> {
     }
 }
 
-/// Methods for watches. A watch has to start receiving events before it knows the log index of its own
+/// Methods for watches. A watch has to start receiving events before it knows the entry number of its own
 /// registration, so the first few events may belong to older watches on the same instance.
 impl<T> EventStream<(Index, T)> {
     /// Creates the stream for a watch that isn't registered yet.

@@ -15,7 +15,7 @@ use crate::wire::transaction::{Cause, Decision, READ_BYTES, RESULT_BYTES, decode
 const TRANSACTIONS_UNSUPPORTED: &str = "not done: the cluster doesn't support transactions yet; upgrade all servers, \
                                or run `atomix upgrade finish` if `atomix upgrade status` shows a hold";
 
-/// Extracts the log index and the servers' decision from a request's outcome.
+/// Extracts the entry number and the servers' decision from a request's outcome.
 ///
 /// If the request as a whole was rejected, the error identifies the responsible part where possible. `parts`
 /// must include the parts of `effects`.

@@ -132,7 +132,7 @@ impl Transaction {
         self
     }
 
-    /// Submits the transaction immediately, and returns a future that resolves to its log index.
+    /// Submits the transaction immediately, and returns a future that resolves to its entry number.
     ///
     /// That index is also the version of everything that the transaction wrote.
     ///

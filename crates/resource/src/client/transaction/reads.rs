@@ -59,7 +59,7 @@ pub(super) struct Known {
 pub(super) struct Reads {
     /// All reads. Their cached replies always come from a single state.
     known: BTreeMap<Key, Known>,
-    /// The log index of the state that the cached replies come from.
+    /// The entry number of the state that the cached replies come from.
     pub(super) index: Index,
     /// The moment when the client sent the request that produced the cached replies.
     pub(super) asked_at: Moment,

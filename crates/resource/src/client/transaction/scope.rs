@@ -90,8 +90,8 @@ impl<R: Resource> Scope<'_, R> {
     /// Adds a query to the transaction as a read, and returns a future for its response.
     ///
     /// The transaction's writes are applied only if the query still has the same response at commit time. You
-    /// should therefore not use a query whose response depends on the time or the log index, because it would
-    /// always conflict.
+    /// should therefore not use a query whose response depends on the time or the entry number, because it
+    /// would always conflict.
     ///
     /// The read fails if the transaction already contains a write to this resource, because the response
     /// wouldn't reflect that write.
@@ -156,7 +156,7 @@ impl<R: Resource> Scope<'_, R> {
     }
 
     /// Adds the condition that `query` returns an entry with this version. An entry consists of an encoded
-    /// value and its log index.
+    /// value and its entry number.
     #[doc(hidden)]
     pub fn require_version<O: Operation>(&self, label: impl Into<Label>, query: &O, version: Index)
     where

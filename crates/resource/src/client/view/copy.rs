@@ -47,10 +47,10 @@ pub(super) enum Freshness {
 
 /// The changes that a watch reported while the contents were still being read.
 struct ReportedChanges<R: Content> {
-    /// The log index of the last event that removed all values.
+    /// The entry number of the last event that removed all values.
     cleared: Option<Index>,
-    /// Each key's latest change since `cleared`, with its log index. A value of `None` means that the key was
-    /// removed.
+    /// Each key's latest change since `cleared`, with its entry number. A value of `None` means that the key
+    /// was removed.
     latest: BTreeMap<R::Key, (Index, Option<R::Value>)>,
 }
 
@@ -105,7 +105,7 @@ impl<R: Content> LocalCopy<R> {
         self.last
     }
 
-    /// Records that a watch was registered at the log index `at`. Any events that it collected up to that
+    /// Records that a watch was registered at the entry number `at`. Any events that it collected up to that
     /// index are discarded, because they were meant for other watches on the same instance.
     pub(super) fn registered(&mut self, number: u64, at: Index) {
         if let Some(reported) = self.reading.get_mut(&number) {
@@ -248,7 +248,7 @@ fn bytes_of<R: Content>(change: &ViewChange<R::Key, R::Value>) -> usize {
     change.before.iter().chain(&change.now).map(|value| R::bytes(&change.key, value)).sum()
 }
 
-/// An event with its log index and its encoded size in bytes.
+/// An event with its entry number and its encoded size in bytes.
 type Received<R> = (Index, Result<<R as Resource>::Event, ResourceError>, usize);
 
 /// Receives the events of one watch. The sink is dropped when its session ends, which makes the copy stale if

@@ -36,7 +36,7 @@ pub(crate) struct Digester {
     /// The resources whose states were too large to hash. A resource stays in this set until a measurement
     /// shows that its state is small again.
     large: OrdSet<ResourceId>,
-    /// The log index at which each resource was last resumed.
+    /// The entry number at which each resource was last resumed.
     resumed: OrdMap<ResourceId, Index>,
     /// See [`Digests::is_wrong`].
     is_wrong: bool,

@@ -89,8 +89,8 @@ pub struct Grants<C: Capacity, E = GrantEvent<()>> {
     /// The granted requests, each with its fencing token and what it holds.
     #[serde(with = "crate::state::ordered")]
     held: OrdMap<Caller, (Index, C::Wants)>,
-    /// The log index of the last call to `revoke`. Any grant in `held` whose token is at most this index was
-    /// revoked, but hasn't been released yet.
+    /// The entry number of the last call to `revoke`. Any grant in `held` whose token is at most this index
+    /// was revoked, but hasn't been released yet.
     revoked: Index,
     /// The waiting requests. Invariant: unless `rest` is set, the request that is next in line wants more
     /// capacity than is free.

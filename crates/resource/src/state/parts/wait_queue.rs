@@ -32,7 +32,7 @@ const PER_SLICE: usize = 128;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound(serialize = "T: Clone + Serialize", deserialize = "T: Clone + Deserialize<'de>"))]
 pub struct WaitQueue<T: Clone> {
-    /// The waiting commands, keyed by position. A command's position starts out as its log index, but
+    /// The waiting commands, keyed by position. A command's position starts out as its entry number, but
     /// `promote` and `demote` reassign positions.
     #[serde(with = "crate::state::ordered")]
     queue: OrdMap<Index, (Caller, T)>,
@@ -48,8 +48,8 @@ pub struct WaitQueue<T: Clone> {
     arrivals: Arrivals,
 }
 
-/// Records the log index at which a command started waiting, for commands that were moved within the queue.
-/// Other commands don't need an entry, because their position is that index.
+/// Records the entry number at which a command started waiting, for commands that were moved within the
+/// queue. Other commands don't need an entry, because their position is that index.
 ///
 /// This is only shown to operators. It isn't part of the replicated state, because the released snapshot
 /// format has no field for it.
@@ -266,7 +266,7 @@ impl<T: Clone> WaitQueue<T> {
         for (place, (command, wants)) in &self.queue {
             // After a snapshot is loaded, `arrivals` is empty, and the position of a command that was moved
             // may make it look older than it is. Use the instance ID as a lower bound, because that ID is the
-            // log index at which the instance was opened.
+            // entry number at which the instance was opened.
             let since =
                 self.arrivals.0.get(command).copied().unwrap_or(*place).max(Index(command.instance.0));
             list.waiter(command.session).detail(detail(wants)).since_entry(since);

@@ -45,7 +45,7 @@ pub struct DistributedValue<T> {
     types: PhantomData<fn() -> T>,
 }
 
-/// A future that resolves to the log index and the response of a write that was already submitted.
+/// A future that resolves to the entry number and the response of a write that was already submitted.
 type WriteFuture<T> = Pin<Box<dyn Future<Output = Result<(Index, T), ValueError>> + Send>>;
 
 /// # Reading and writing
