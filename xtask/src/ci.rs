@@ -1,7 +1,7 @@
 //! `cargo xtask ci`: runs the checks that catch everyday mistakes. It never modifies the source tree.
 //!
-//! No step makes an optimized build, so they can all share the build of the tests. A check that needs a
-//! different build belongs in the [campaign](crate::campaign).
+//! The steps that run code share the build of the tests. A check that needs a different build belongs in the
+//! [campaign](crate::campaign).
 //!
 //! Clippy lints the workspace's crates while it compiles them for the tests, which saves a pass over all code.
 //!
@@ -43,6 +43,9 @@ const FIRST: &[(&str, &str)] = &[
 const TESTS: (&str, &str) = ("tests", "test --locked");
 
 /// The steps with real servers. The longest ones start first, so that none is left running alone at the end.
+///
+/// Keep two pairs far apart. `old data` and `old users` build in the same mirror, and the mount namespaces of
+/// `ignored` would keep the loop devices of `powercuts` and `full disks` mounted.
 const SERVERS: &[(&str, &str)] = &[
     ("old data", "xtask released data --quick"),
     ("pytest", "xtask python --tests"),
@@ -50,10 +53,10 @@ const SERVERS: &[(&str, &str)] = &[
     ("manual", "xtask manual"),
     ("upgrade", "xtask released upgrade"),
     ("kills", "xtask killpoints --points 30"),
-    ("powercuts", "xtask powercut --cuts 40"),
-    ("full disks", "xtask full-disk --rounds 1"),
     ("etcd", "xtask etcd faults --seconds 15"),
     ("schema", "xtask schema --seed 1"),
+    ("powercuts", "xtask powercut --cuts 40"),
+    ("full disks", "xtask full-disk --rounds 1"),
     ("old users", "xtask released programs"),
     ("eio", "xtask killpoints --eio"),
     ("examples", "xtask examples"),
@@ -91,7 +94,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<End> {
     first.push(step("other tests", TESTS.1).with(other_packages(&metadata)));
     let checks = [
         // These two cover the code that the tests don't build.
-        step("clippy", &format!("check {EVERYTHING}")),
+        step("clippy", &format!("check {EVERYTHING} --lib --bins --examples")),
         step("bench lints", &format!("check {EVERYTHING} --bin bench --profile test")),
         step("api", "xtask api --check"),
         step("packages", "xtask packages"),

@@ -85,6 +85,8 @@ impl Step {
             println!("== {name}: {command}");
             execute(call, &mut std::io::stdout())
         } else {
+            // If the step hangs, this line is all that the log shows of it.
+            println!("== {name}: started");
             printed.extend(format!("== {name}: {command}\n").bytes());
             execute(if lane == Lane::Background { at_lowest_priority(call) } else { call }, &mut printed)
         };

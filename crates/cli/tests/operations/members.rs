@@ -131,7 +131,7 @@ async fn no_write_is_lost_while_a_member_comes_and_the_leader_goes() {
 }
 
 #[tokio::test]
-async fn a_learner_that_has_not_caught_up_gets_no_vote() {
+async fn a_frozen_learner_gets_no_vote_until_it_has_caught_up() {
     let mut cluster = cluster(3).await;
     let (server, address) = newcomer(&mut cluster).await;
     let added = json(&cluster, &["add", &address, "--learner"]).await;

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use atomix::{Atomix, DistributedMap};
-use atomix_cli::cluster::{Cluster, until};
+use atomix_cli::cluster::Cluster;
 use harness::figures::Figures;
 use harness::load::{Load, VALUE, WAIT, Writes, value};
 use harness::task::Result;
@@ -69,7 +69,10 @@ pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
     tokio::time::sleep_until(moment.into()).await;
     load.figures().await?;
     let began = Instant::now();
-    until("entries to expire", WAIT, async || (expiring.len().await.ok()? == 0).then_some(())).await?;
+    while expiring.len().await? > 0 {
+        ensure!(began.elapsed() < WAIT, "the entries don't expire");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
     let gone = began.elapsed().as_secs_f64();
     let with = print(&format!("while {written} entries expire"), &load.figures().await?);
     println!("all were gone after {gone:.2} s; p99 of writes: {:.2} times as long", with / without);

@@ -83,7 +83,7 @@ async fn check(parts: &[Part]) -> Result<End> {
                     let is_thorough = !quick || release.name == latest.name;
                     report(release, data::check(release, &shell, is_thorough).await)
                 };
-                // The latest release runs alone, because its script must read sessions before they expire.
+                // The latest release goes first, because its script must read sessions before they expire.
                 check(latest).await?;
                 let checks = stream::iter(releases.iter().rev().skip(1).map(check));
                 checks.buffer_unordered(CONCURRENT_RELEASES).try_collect::<()>().await?;
