@@ -42,14 +42,16 @@ const FIRST: &[(&str, &str)] = &[
 /// The README's second command.
 const TESTS: (&str, &str) = ("tests", "test --locked");
 
-/// The steps with real servers. The longest ones start first, so that none is left running alone at the end.
-///
-/// Keep two pairs far apart. `old data` and `old users` build in the same mirror, and the mount namespaces of
-/// `ignored` would keep the loop devices of `powercuts` and `full disks` mounted.
+/// The steps with real servers that run alone. Browsers need both cores, and the script of the latest release must
+/// read its sessions before they expire.
+const DEMANDING: &[(&str, &str)] =
+    &[("ignored", "xtask ignored"), ("last data", "xtask released data --latest")];
+
+/// The other steps with real servers. The longest ones start first, so that none is left running alone at the
+/// end. Keep `old data` and `old users` far apart, because they build in the same mirror.
 const SERVERS: &[(&str, &str)] = &[
-    ("old data", "xtask released data --quick"),
+    ("old data", "xtask released data --older"),
     ("pytest", "xtask python --tests"),
-    ("ignored", "xtask ignored"),
     ("manual", "xtask manual"),
     ("upgrade", "xtask released upgrade"),
     ("kills", "xtask killpoints --points 30"),
@@ -92,6 +94,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<End> {
     let tests: &[_] = if arguments.after_tests { &[] } else { &[TESTS] };
     let mut first = steps(&[FIRST, tests].concat());
     first.push(step("other tests", TESTS.1).with(other_packages(&metadata)));
+    first.extend(steps(DEMANDING));
     let checks = [
         // These two cover the code that the tests don't build.
         step("clippy", &format!("check {EVERYTHING} --lib --bins --examples")),

@@ -34,7 +34,6 @@ async fn thousands_of_resources_in_one_folder_need_few_elements() {
     let resources = test_sizes::count(100_000);
     let last = format!("r-{:06}", resources - 1);
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
-    let browser = Browser::open(&http, "/#/sessions").await;
     let begun = Instant::now();
     let create = async |number: usize| {
         atomix.long(&format!("/all/r-{number:06}")).await.unwrap().set(number as i64 + 1).await.unwrap();
@@ -42,6 +41,8 @@ async fn thousands_of_resources_in_one_folder_need_few_elements() {
     stream::iter(0..resources).for_each_concurrent(500, create).await;
     println!("{resources} resources are created in {:.1?}", begun.elapsed());
 
+    // Not earlier, because on a busy machine, those writes can make a request for the status time out.
+    let browser = Browser::open(&http, "/#/sessions").await;
     let begun = Instant::now();
     browser.go("#/resources").await;
     browser.until(&format!("shows('{},000 resources') && shows('updated')", resources / 1_000)).await;

@@ -49,9 +49,12 @@ pub(crate) enum Action {
 pub(crate) enum Part {
     /// Check only data directories and backups
     Data {
-        /// For all releases but the latest, check only the first start and the backup
+        /// Check only the latest release
+        #[arg(long, conflicts_with = "older")]
+        latest: bool,
+        /// Check only the other releases, and only their first start and their backup
         #[arg(long)]
-        quick: bool,
+        older: bool,
     },
     /// Check only programs written against the public API
     Programs,
@@ -67,7 +70,15 @@ pub(crate) async fn run(action: Option<Action>) -> Result<End> {
         Some(Action::Record { commit }) => record::run(&commit).await,
         Some(Action::Refusal) => refusal::run().await,
         Some(Action::Check(part)) => check(&[part]).await,
-        None => check(&[Part::Data { quick: false }, Part::Programs, Part::Interfaces, Part::Upgrade]).await,
+        None => {
+            check(&[
+                Part::Data { latest: false, older: false },
+                Part::Programs,
+                Part::Interfaces,
+                Part::Upgrade,
+            ])
+            .await
+        }
     }
 }
 
@@ -77,16 +88,19 @@ async fn check(parts: &[Part]) -> Result<End> {
     let mut skipped = Vec::new();
     for part in parts {
         match part {
-            Part::Data { quick } => {
+            Part::Data { latest: only_latest, older: only_older } => {
                 let shell = Shell::new(server::build()?).with_programs(&Binaries::build(latest)?);
                 let check = async |release: &Release| {
-                    let is_thorough = !quick || release.name == latest.name;
-                    report(release, data::check(release, &shell, is_thorough).await)
+                    report(release, data::check(release, &shell, !only_older).await)
                 };
-                // The latest release goes first, because its script must read sessions before they expire.
-                check(latest).await?;
-                let checks = stream::iter(releases.iter().rev().skip(1).map(check));
-                checks.buffer_unordered(CONCURRENT_RELEASES).try_collect::<()>().await?;
+                // The latest release runs alone, because its script must read sessions before they expire.
+                if !only_older {
+                    check(latest).await?;
+                }
+                if !only_latest {
+                    let checks = stream::iter(releases.iter().rev().skip(1).map(check));
+                    checks.buffer_unordered(CONCURRENT_RELEASES).try_collect::<()>().await?;
+                }
             }
             Part::Programs => report(latest, programs::check(latest, &Binaries::build(latest)?).await)?,
             Part::Interfaces => {
