@@ -46,6 +46,25 @@ pub(super) struct Browser {
     _files: TempDir,
 }
 
+/// Starts chromedriver, and returns its port. It chooses a port for IPv6, and exits if that port is taken for
+/// IPv4, so this function tries several times.
+async fn start_driver(files: &TempDir) -> (Child, u16) {
+    let mut printed = Vec::new();
+    for _ in 0..5 {
+        let mut command = Command::new("chromedriver");
+        command.arg("--port=0").env("TMPDIR", files.path()).stdout(Stdio::piped()).stderr(Stdio::null());
+        let mut process = command.kill_on_drop(true).spawn().expect("chromedriver is installed");
+        let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
+        while let Some(line) = lines.next_line().await.unwrap() {
+            if let Some((_, port)) = line.split_once("successfully on port ") {
+                return (process, port.trim_end_matches('.').parse().unwrap());
+            }
+            printed.push(line);
+        }
+    }
+    panic!("chromedriver doesn't start: {printed:#?}")
+}
+
 impl Browser {
     /// Opens a page.
     pub(super) async fn open(gateway: &Http, page: &str) -> Self {
@@ -55,16 +74,7 @@ impl Browser {
     /// As [`Browser::open`], for a URL. All names below `test` lead to 127.0.0.1.
     pub(super) async fn at(url: &str) -> Self {
         let files = tempfile::tempdir().unwrap();
-        let mut command = Command::new("chromedriver");
-        command.arg("--port=0").env("TMPDIR", files.path()).stdout(Stdio::piped()).stderr(Stdio::null());
-        let mut process = command.kill_on_drop(true).spawn().expect("chromedriver is installed");
-        let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
-        let port = loop {
-            let line = lines.next_line().await.unwrap().expect("chromedriver names its port");
-            if let Some((_, port)) = line.split_once("successfully on port ") {
-                break port.trim_end_matches('.').parse().unwrap();
-            }
-        };
+        let (process, port) = start_driver(&files).await;
         let driver = Http::new(([127, 0, 0, 1], port).into());
         let wanted = json!({
             "acceptInsecureCerts": true,
