@@ -25,12 +25,13 @@ const V0_1_4: Release = Release { version: "0.1.4", handshake_level: 7 };
 const V0_1_5: Release = Release { version: "0.1.5", handshake_level: 8 };
 const V0_1_6: Release = Release { version: "0.1.6", handshake_level: 9 };
 const V0_2_0: Release = Release { version: "0.2.0", handshake_level: 10 };
+const V0_3_0: Release = Release { version: "0.3.0", handshake_level: 11 };
 
 impl Release {
     /// Returns the release that sends this feature level in its handshake.
     #[must_use]
     pub fn at_level(level: u32) -> Release {
-        let newest_first = [V0_2_0, V0_1_6, V0_1_5, V0_1_4, V0_1_3, V0_1_2, V0_1_1];
+        let newest_first = [V0_3_0, V0_2_0, V0_1_6, V0_1_5, V0_1_4, V0_1_3, V0_1_2, V0_1_1];
         newest_first.into_iter().find(|release| release.handshake_level <= level).unwrap_or(V0_1_0)
     }
 }
@@ -182,6 +183,12 @@ features! {
     /// A message bus publishes a registration even if it is unchanged, so that its client can wait until the
     /// other clients have it.
     BusRepeats: "(0.2.0 bus repeats)", V0_2_0, Registry;
+    /// A rate limiter keeps a bucket for each key and period, and its latest rate applies to waiting calls.
+    RateLimits: "(0.3.0 rate limits)", V0_3_0, Registry;
+    /// An import can make the numbers of log entries skip as far as a restore does.
+    FarSkips: "(0.3.0 far skips)", V0_3_0, Registry;
+    /// Revoking one shard doesn't affect the other shards of its owner.
+    SingleRevocations: "(0.3.0 single revocations)", V0_3_0, Registry;
 }
 
 /// Returns the oldest release that supports every feature for which `is_on` returns `true`, or `None` if

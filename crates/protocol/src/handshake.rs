@@ -18,7 +18,7 @@ pub const VERSIONS: (u16, u16) = (1, 1);
 
 /// The feature level of this version of Atomix, which identifies the frames that it understands. Each level
 /// includes all lower ones.
-pub const FEATURE_LEVEL: u32 = 10;
+pub const FEATURE_LEVEL: u32 = 11;
 
 /// The lowest feature level that this version accepts from a server or client.
 pub const OLDEST_LEVEL: u32 = 10;

@@ -21,7 +21,7 @@ async fn an_inspection_shows_time_version_and_resources() {
     let time: jiff::Timestamp = found["time"].as_str().expect("a time").parse().expect("RFC 3339");
     assert!((before..=jiff::Timestamp::now().as_second()).contains(&time.as_second()));
     // A backup needs the last version that has added a feature, which may be earlier than this one.
-    assert_eq!(found["version"], "0.2.0");
+    assert_eq!(found["version"], "0.3.0");
     assert!(found["resources"][0]["path"] == "/users" && found["resources"][0]["entries"] == 1, "{found}");
     assert_eq!(found["resources"], shell.json("list --long --json").await);
 

@@ -17,7 +17,7 @@ async fn a_backup_passes_through_pipes() {
         "mkfifo fifo; atomix backup verify fifo & atomix backup fifo && wait $!",
     ] {
         let out = place.out(script).await;
-        assert!(out.contains("nothing is wrong") && out.contains("Atomix 0.2.0 or later"), "{script}: {out}");
+        assert!(out.contains("nothing is wrong") && out.contains("Atomix 0.3.0 or later"), "{script}: {out}");
     }
     place.out("atomix backup - | atomix restore - --data-dir new").await;
     place.check_restored("new").await;
