@@ -179,6 +179,9 @@ pub enum Error {
     Stopped(String),
     /// The client's session ended. Commands that were in progress may have taken effect.
     SessionEnded,
+    /// The client closed, but this many of the one-way messages that it sent on a bus weren't delivered, or
+    /// their delivery couldn't be confirmed.
+    MessagesLost(u64),
     /// A resource rejected the operation, so nothing was changed. [`Error::downcast_ref`] returns the
     /// resource's original error.
     Refused(Reason),
@@ -224,6 +227,7 @@ impl fmt::Display for Error {
             }
             Self::Stopped(reason) => write!(f, "the server has stopped: {reason}"),
             Self::SessionEnded => write!(f, "the session has ended"),
+            Self::MessagesLost(messages) => fmt::Display::fmt(&ClientError::MessagesLost(*messages), f),
             Self::Lost(error) => fmt::Display::fmt(error, f),
             Self::StreamEnded(error) => fmt::Display::fmt(error, f),
             Self::Resource(error) => fmt::Display::fmt(error, f),
@@ -309,6 +313,7 @@ impl HasEffect for Error {
             | Error::DifferentClusters(_)
             | Error::Refused(_) => Effect::NotDone,
             Error::DiskFailed(_) | Error::Stopped(_) | Error::SessionEnded => Effect::Unknown,
+            Error::MessagesLost(_) => Effect::Done,
             Error::Lost(lost) => lost.effect(),
             Error::StreamEnded(end) => end.effect(),
             Error::Denied(denial) => denial.effect(),
@@ -466,6 +471,7 @@ impl From<ClientError> for Error {
             ClientError::DifferentClusters(different) => Error::DifferentClusters(different),
             ClientError::Denied(denial) => Error::Denied(denial),
             ClientError::SessionEnded => Error::SessionEnded,
+            ClientError::MessagesLost(messages) => Error::MessagesLost(messages),
             other => Error::with_effect_of(&other),
         }
     }
@@ -557,6 +563,7 @@ mod tests {
         check(crate::FenceRefusal::NoSuchLock, Effect::NotDone);
         check(crate::admin::TransferRefused::TimedOut, Effect::Unknown);
         check(ClientError::SessionEnded, Effect::Unknown);
+        check(ClientError::MessagesLost(2), Effect::Done);
         check(ClientError::Denied(Denial::Forbidden), Effect::NotDone);
         for end in [WatchEnd::Lagged, WatchEnd::SessionEnded, WatchEnd::Deleted, WatchEnd::Undecodable] {
             check(end.clone(), end.effect());

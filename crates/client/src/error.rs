@@ -36,6 +36,10 @@ pub enum ClientError {
     /// string describes the last problem that the client encountered.
     #[error("the leader didn't respond, so the request may or may not have taken effect: {}", brief(.0))]
     Unanswered(String),
+    /// The client closed, but this many of the one-way messages that it sent on a bus weren't delivered, or
+    /// their delivery couldn't be confirmed.
+    #[error("the client closed, but lost {0} of its one-way messages")]
+    MessagesLost(u64),
 }
 
 impl HasEffect for ClientError {
@@ -46,6 +50,7 @@ impl HasEffect for ClientError {
             | ClientError::DifferentClusters(_) => Effect::NotDone,
             ClientError::SessionEnded | ClientError::Unanswered(_) => Effect::Unknown,
             ClientError::Denied(denial) => denial.effect(),
+            ClientError::MessagesLost(_) => Effect::Done,
         }
     }
 }

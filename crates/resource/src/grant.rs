@@ -20,6 +20,8 @@ pub use crate::client::grant::pending::{Pending, Queued};
 pub use crate::client::grant::requests::{Denied, Granting, Requests};
 #[doc(hidden)]
 pub use crate::client::grant::running::run_while_valid;
+#[doc(hidden)]
+pub use crate::client::grant::waits::in_one_session;
 pub use crate::state::grant::capacity::{Capacity, Exclusive, Permits};
 pub use crate::state::grant::grants::Grants;
 pub use crate::wire::grant::{GrantEvent, Refusal, Verdict, Wait};

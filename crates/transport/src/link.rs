@@ -220,14 +220,17 @@ async fn send(mut sender: Box<dyn FrameSender>, mut frames: Vec<Bytes>) -> Sent 
 ///
 /// Closing a socket that still has unread data makes the operating system reset the connection, which could
 /// discard the last frames that we sent.
-pub(crate) async fn finish(mut link: Link) {
+///
+/// Returns `false` if the frames couldn't be sent.
+pub(crate) async fn finish(mut link: Link) -> bool {
     let outgoing = mem::replace(&mut link.outgoing, Outgoing::Taken);
-    let Some(mut sender) = free_sender(outgoing).await else { return };
+    let Some(mut sender) = free_sender(outgoing).await else { return false };
     if !link.queue.is_empty() && sender.send(&mut link.queue).await.is_err() {
-        return;
+        return false;
     }
     drop(sender);
     let _ = (&mut link.task.0).await;
+    true
 }
 
 /// Waits for any write in progress and returns the sender. Returns `None` if the connection was lost or never

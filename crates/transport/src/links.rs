@@ -392,13 +392,21 @@ impl Links {
     }
 
     /// Stops listening, and closes all connections after sending their queued frames.
-    pub async fn close_all(&mut self) {
+    ///
+    /// Returns the connections whose last frames may not have arrived, because sending them failed or the
+    /// other end didn't close in time.
+    pub async fn close_all(&mut self) -> Vec<u64> {
         self.listening = None;
         let links: Vec<u64> = self.links.keys().copied().collect();
-        let finishing: Vec<_> = links.into_iter().filter_map(|l| self.finish(l)).map(tokio::spawn).collect();
-        for task in finishing {
-            let _ = task.await;
+        let finishing: Vec<_> =
+            links.into_iter().filter_map(|link| Some((link, tokio::spawn(self.finish(link)?)))).collect();
+        let mut unconfirmed = Vec::new();
+        for (link, task) in finishing {
+            if !task.await.unwrap_or(false) {
+                unconfirmed.push(link);
+            }
         }
+        unconfirmed
     }
 
     /// Waits for the next event. Events from preferred connections are returned first.
@@ -592,13 +600,11 @@ impl Links {
         Some(entry)
     }
 
-    fn finish(&mut self, link: u64) -> Option<impl Future<Output = ()> + Send + use<>> {
+    fn finish(&mut self, link: u64) -> Option<impl Future<Output = bool> + Send + use<>> {
         let closing = self.remove(link)?;
         self.counters.sent += closing.queued as u64;
         let linger = self.limits.linger;
-        Some(async move {
-            let _ = timeout(linger, finish(closing)).await;
-        })
+        Some(async move { timeout(linger, finish(closing)).await.unwrap_or(false) })
     }
 }
 

@@ -116,9 +116,9 @@ async fn a_long_wait_names_the_holder_and_its_remedy_ends_it() -> Test {
     drop(guard);
     let _guard = locking.await?;
 
-    let _passing = waiter.barrier("/barrier", 2).await?.wait();
+    let _passing = tokio::spawn(waiter.barrier("/barrier", 2).await?.wait());
     let unserved = waiter.task_queue::<u32>("/unserved", QueueSettings::default()).await?;
-    let _outcome = unserved.submit_and_wait(&1);
+    let _outcome = tokio::spawn(unserved.submit_and_wait(&1));
     let report = report_that(&doctor, |report| report.findings.len() == 2).await;
     says(&report.findings[0], "/barrier has 1 waiter", "`atomix holders /barrier`");
     says(&report.findings[1], "/unserved has 1 waiter", "`atomix tasks list /unserved`");

@@ -29,7 +29,7 @@ async fn a_caller_that_waits_for_an_outcome() -> Test {
     let servers = Servers::with(1, |_, builder| builder).await;
     let atomix = servers.client("shop").await;
     let tasks = atomix.task_queue::<u32>(PATH, QueueSettings::default()).await?;
-    let _waiting = tasks.submit_and_wait(&1);
+    let _waiting = tokio::spawn(tasks.submit_and_wait(&1));
     sleep(SECOND).await;
     assert_listed(&atomix, "the outcome").await
 }

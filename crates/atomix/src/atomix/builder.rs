@@ -186,11 +186,15 @@ impl AtomixBuilder {
     ///
     /// - **Pending operations fail** as *not done* or *unknown*. The client never sends them again in the new
     ///   session.
-    /// - **New calls fail** as *not done* until the new session is open, unless you enable
+    /// - **Waits continue** in the new session, within their time limits. This applies to calls such as `lock`,
+    ///   `take` and `submit_and_wait`, but not to a barrier, or to a wait under a lost guard.
+    /// - **Other new calls fail** as *not done* until the new session is open, unless you enable
     ///   [`wait_for_recovery`](AtomixBuilder::wait_for_recovery).
     /// - **Guards are lost**, including those of locks. The client opens the new session only after you drop
     ///   them, unless you enable [`recover_despite_guards`](AtomixBuilder::recover_despite_guards). The log
-    ///   and the errors of failed calls identify the guards that you still have to drop.
+    ///   and the errors of failed calls identify the guards that you still have to drop. If you keep a
+    ///   guard for the [operation timeout](AtomixBuilder::operation_timeout), then workers, schedules, shard
+    ///   members, streams and waits return such an error too.
     /// - **Streams end**, unless you made them `resubscribing()`. Views catch up automatically, and fail
     ///   only while a lost guard blocks the recovery.
     /// - **Election candidates lose their position.** They register again, behind the other candidates.
@@ -256,8 +260,9 @@ impl AtomixBuilder {
     ///
     /// - A fenced command fails when its session ends.
     /// - Any command that you made while the client held a guard fails when that session ends.
-    /// - If a lost guard blocks the recovery for one second, all calls fail with an error that identifies the
-    ///   guard.
+    /// - If a lost guard blocks the recovery for one second, reads and writes fail with an error that
+    ///   identifies the guard. Waits, such as `lock`, fail after the operation timeout. Workers and streams
+    ///   keep waiting for you to drop the guard.
     ///
     /// ```
     /// let builder = atomix::Atomix::builder().wait_for_recovery();

@@ -58,7 +58,8 @@ impl Atomix {
     /// one-way messages, for up to the timeout of those messages.
     ///
     /// # Errors
-    /// Fails if the session already ended for another reason, for example because it expired.
+    /// Fails if the session already ended for another reason, for example because it expired. Otherwise,
+    /// returns [`Error::MessagesLost`] if any one-way message wasn't delivered.
     pub async fn close(&self) -> Result<(), Error> {
         match self.inner.client.get() {
             Some(client) => Ok(client.close().await?),

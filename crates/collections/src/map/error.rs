@@ -255,6 +255,10 @@ pub enum WatchEnd {
     /// [`current_first`](super::MapStream::current_first).
     #[error("the current entries could not be read: {0}")]
     Unread(ResourceError),
+    /// A resubscribing stream stopped waiting for the client's next session. Contains the
+    /// [`ResourceError::RecoveryBlocked`] error, which names the lost guards that the application kept.
+    #[error(transparent)]
+    RecoveryBlocked(ResourceError),
 }
 
 impl WatchEnd {
@@ -281,7 +285,7 @@ impl HasEffect for WatchEnd {
             WatchEnd::SessionEnded => Effect::Unknown,
             WatchEnd::Undecodable => ResourceError::Undecodable.effect(),
             WatchEnd::Unreadable(entry) => entry.effect(),
-            WatchEnd::Unread(error) => error.effect(),
+            WatchEnd::Unread(error) | WatchEnd::RecoveryBlocked(error) => error.effect(),
         }
     }
 }
@@ -307,6 +311,7 @@ impl From<ResourceError> for WatchEnd {
             ResourceError::Lagged => WatchEnd::Lagged,
             ResourceError::Deleted => WatchEnd::Deleted,
             ResourceError::NotDone(NotDone::SessionEnded | NotDone::Recovering) => WatchEnd::SessionEnded,
+            blocked @ ResourceError::RecoveryBlocked(_) => WatchEnd::RecoveryBlocked(blocked),
             other => WatchEnd::Unread(other),
         }
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_resource::grant::Denied;
+use atomix_resource::grant::{Denied, Wait, in_one_session};
 use atomix_resource::{
     Consistency, Handle, Index, ResourceError, ResourceHandle, Session, Sharing, open, open_configured,
 };
@@ -11,16 +11,15 @@ use atomix_resource::{
 use super::op::{Arrive, Inspect, Inspection};
 use super::state::{Barrier, MAX_PARTIES};
 use crate::error::LockError;
-use crate::guard::contender::Contender;
-use crate::guard::wait_limit::{WaitLimit, attempt};
+use crate::guard::contender::{Contender, attempt};
 
 /// A handle to a reusable barrier, at which a fixed number of parties wait for each other.
 ///
 /// You get this handle from `atomix.barrier(path, parties)`. See the [module documentation](crate::barrier)
 /// for the guarantees and an example.
 ///
-/// A party arrives when you call `wait` or `wait_for`, not when you first poll the future. The handle is
-/// cheap to clone, and all clones refer to the same barrier.
+/// A party arrives when you first poll the future of `wait` or `wait_for`. The handle is cheap to clone, and
+/// all clones refer to the same barrier.
 #[derive(Clone, Debug)]
 pub struct DistributedBarrier(Arc<Contender<Barrier>>);
 
@@ -51,7 +50,7 @@ impl DistributedBarrier {
     /// - [`LockError::Resource`] if the request fails, for example because the session ends while waiting. If
     ///   the error's `is_unknown()` is true, the other parties may have passed the barrier.
     pub fn wait(&self) -> impl Future<Output = Result<Passage, LockError>> + Send + use<> {
-        let arrival = self.arrive(WaitLimit::FOREVER);
+        let arrival = self.arrive(Wait::Forever);
         async move { Ok(arrival.await?) }
     }
 
@@ -69,7 +68,7 @@ impl DistributedBarrier {
         &self,
         limit: Duration,
     ) -> impl Future<Output = Result<Option<Passage>, LockError>> + Send + use<> {
-        attempt(self.arrive(WaitLimit::of(limit, &**self.0.handle().session())))
+        attempt(self.arrive(limit.into()))
     }
 
     /// Returns the number of parties that the barrier needs and how many have arrived. The read is
@@ -110,12 +109,14 @@ impl DistributedBarrier {
 }
 
 impl DistributedBarrier {
-    fn arrive(
-        &self,
-        WaitLimit { wait, until }: WaitLimit,
-    ) -> impl Future<Output = Result<Passage, Denied>> + Send + use<> {
-        let passed = self.0.requests.pass(&Arrive { wait }, until);
-        async move { passed.await.map(|(round, is_last)| Passage { round, is_last }) }
+    fn arrive(&self, wait: Wait) -> impl Future<Output = Result<Passage, Denied>> + Send + use<> {
+        let requests = self.0.requests.clone();
+        async move {
+            let arrival = requests.keep_waiting(wait, |wait, until| requests.pass(&Arrive { wait }, until));
+            // The round ends with the party's session, so a repeated arrival would count for another round.
+            let (round, is_last) = in_one_session(Box::pin(arrival)).await?;
+            Ok(Passage { round, is_last })
+        }
     }
 }
 

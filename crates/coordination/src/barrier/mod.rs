@@ -21,8 +21,7 @@
 //! # Example
 #![doc = example!(r#"
 let barrier = DistributedBarrier::open(&session, "/phases", 2).await?;
-let (one, other) = (barrier.wait(), barrier.wait());
-let (one, other) = (one.await?, other.await?);
+let (one, other) = tokio::try_join!(barrier.wait(), barrier.wait())?;
 assert_eq!(one.round, other.round);
 assert!(!one.is_last && other.is_last);
 "#)]

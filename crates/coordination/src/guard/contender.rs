@@ -6,11 +6,14 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use atomix_resource::grant::{Denied, Granting, Pending, Requests, Verdict, WeakHold};
+use atomix_resource::grant::{
+    Denied, Granting, Pending, Refusal, Requests, Verdict, Wait, WeakHold, in_one_session,
+};
 use atomix_resource::{Apply, Handle, Operation};
+use futures_util::FutureExt as _;
 
 use super::inner::{GuardInner, LostGuards};
-use super::wait_limit::WaitLimit;
+use crate::error::LockError;
 
 /// The state that a client keeps while it competes for a lock or a similar resource: its pending requests,
 /// and the guards that it lost but hasn't dropped yet.
@@ -51,19 +54,35 @@ impl<S: Granting> Contender<S> {
 }
 
 impl<S: Granting<Grant = ()>> Contender<S> {
-    /// Submits a request for a lock or for permits immediately. `command` must contain `limit.wait`.
+    /// Returns a future that requests a lock or permits when it is first polled. `command` builds the request
+    /// from the time that it may still wait.
     ///
     /// Lost guards that only the current task has used are released first, so that the request doesn't wait
     /// behind them. A guard that was lost to a forced deletion is left alone.
     #[track_caller]
-    pub(crate) fn request<O>(self: &Arc<Self>, command: &O, limit: WaitLimit) -> PendingGuard
+    pub(crate) fn request<O, C>(
+        self: &Arc<Self>,
+        wait: Wait,
+        command: C,
+    ) -> impl Future<Output = Result<GuardInner, Denied>> + Send + use<S, O, C>
     where
         S: Apply<O>,
         O: Operation<Reply: Into<Verdict<()>> + Send> + 'static,
+        C: Fn(Wait) -> O + Send + Sync,
     {
-        self.lost.end_own(WeakHold::give_back_if_lapsed);
-        let location = Location::caller();
-        self.guarded(self.requests.request_with_wait(location, command, limit.wait, limit.until), location)
+        let (contender, location) = (self.clone(), Location::caller());
+        async move {
+            let has_lost_guard = contender.lost.end_own(WeakHold::give_back_if_lapsed);
+            let requests = &contender.requests;
+            let attempt = |wait, until| requests.request_with_wait(location, &command(wait), wait, until);
+            let (hold, ()) = if has_lost_guard {
+                // This task's own guard would block the next session, so don't wait for that session.
+                Box::pin(in_one_session(requests.keep_waiting(wait, attempt))).await?
+            } else {
+                requests.keep_waiting(wait, attempt).await?
+            };
+            Ok(GuardInner::new(hold, contender, location))
+        }
     }
 
     /// Wraps `pending` in a future that resolves to a guard. `location` is the place in the application's
@@ -104,4 +123,16 @@ impl Future for PendingGuard {
         let (hold, ()) = ready!(Pin::new(&mut self.pending).poll(cx))?;
         Poll::Ready(Ok(GuardInner::new(hold, self.contender.clone(), self.location)))
     }
+}
+
+/// Awaits `request`. Returns `None` if the request timed out, or if it was a non-blocking request that
+/// couldn't be granted immediately.
+pub(crate) fn attempt<T>(
+    request: impl Future<Output = Result<T, Denied>>,
+) -> impl Future<Output = Result<Option<T>, LockError>> {
+    request.map(|result| match result {
+        Ok(granted) => Ok(Some(granted)),
+        Err(Denied::Refused(Refusal::Held | Refusal::TimedOut)) => Ok(None),
+        Err(denied) => Err(denied.into()),
+    })
 }

@@ -186,14 +186,14 @@ impl LostGuards {
         LostGuards { path: path.into(), kept: Mutex::default() }
     }
 
-    /// Calls `end` on each lost guard that only the current task has used.
+    /// Calls `end` on each lost guard that only the current task has used, and returns whether there was one.
     ///
     /// If another lost guard still holds its grant and could block the new request, logs a warning that says
     /// where that guard was acquired.
-    pub(crate) fn end_own(&self, end: fn(&WeakHold)) {
+    pub(crate) fn end_own(&self, end: fn(&WeakHold)) -> bool {
         let mut kept = self.kept.lock();
         if kept.by_user.is_empty() {
-            return;
+            return false;
         }
         let user = User::current();
         let guards = kept.by_user.remove(&user).unwrap_or_default();
@@ -207,7 +207,7 @@ impl LostGuards {
         let other = if is_logged { None } else { others.map(|usage| usage.location).min() };
         // Unlock the table first, because `end` calls into the session.
         drop(kept);
-        for usage in own {
+        for usage in &own {
             end(&usage.hold);
         }
         if let Some(taken_at) = other {
@@ -218,5 +218,6 @@ impl LostGuards {
                  that task drops it"
             );
         }
+        !own.is_empty()
     }
 }

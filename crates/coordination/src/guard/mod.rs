@@ -2,7 +2,6 @@
 
 pub(crate) mod contender;
 pub(crate) mod inner;
-pub(crate) mod wait_limit;
 
 use std::fmt;
 use std::time::Duration;

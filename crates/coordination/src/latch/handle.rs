@@ -3,15 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use atomix_resource::grant::{Denied, Wait};
 use atomix_resource::{
     Consistency, Handle, ResourceError, ResourceHandle, Session, Sharing, open, open_configured,
 };
+use futures_util::TryFutureExt as _;
 
 use super::op::{Await, CountDown, Inspect, Inspection};
 use super::state::Latch;
 use crate::error::LockError;
-use crate::guard::contender::Contender;
-use crate::guard::wait_limit::{WaitLimit, attempt};
+use crate::guard::contender::{Contender, attempt};
 
 /// A handle to a countdown latch, which opens permanently when its count reaches zero.
 ///
@@ -39,27 +40,34 @@ impl DistributedCountDownLatch {
 
     /// Waits until the count reaches zero and the latch opens.
     ///
+    /// The wait starts when you first poll the future, and continues if the client recovers from a lost
+    /// session.
+    ///
     /// # Errors
     /// - [`LockError::QueueFull`] if too many requests are already waiting.
     /// - [`LockError::Deleted`] if the latch was deleted.
-    /// - [`LockError::Resource`] if the request fails, for example because the session ends and the client
-    ///   isn't configured to wait for recovery.
+    /// - [`LockError::Resource`] if the request fails, for example because the client ends.
     ///
     /// Waiting doesn't change the count, so it is safe to retry the call or to drop its future.
     pub fn wait(&self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
         let latch = self.0.clone();
-        let left = self.count();
-        async move {
-            // Check the count with a query first, so that waiting on an open latch doesn't write to the log.
-            if left.await? > 0 {
-                let WaitLimit { wait, until } = WaitLimit::FOREVER;
-                latch.requests.wait(&Await { wait }, until).await?;
-            }
-            Ok(())
-        }
+        let waiting = async move {
+            let attempt = |wait, until| {
+                let requests = &latch.requests;
+                async move {
+                    // Check the count first, so that waiting on an open latch doesn't write to the log.
+                    if requests.handle().query(&Inspect {}, Consistency::Linearizable).await?.1.left > 0 {
+                        requests.pass(&Await { wait }, until).await?;
+                    }
+                    Ok::<(), Denied>(())
+                }
+            };
+            latch.requests.keep_waiting(Wait::Forever, attempt).await
+        };
+        waiting.err_into()
     }
 
-    /// Waits for the latch to open, for at most `limit` from the time of the call. Returns `true` if the
+    /// Waits for the latch to open, for at most `limit`. Returns `true` if the
     /// latch opened and the client found out in time, and `false` otherwise.
     ///
     /// With a `limit` of zero, the call checks the latch once and waits for the cluster's response.
@@ -67,9 +75,11 @@ impl DistributedCountDownLatch {
     /// # Errors
     /// Fails for the same reasons as [`DistributedCountDownLatch::wait`].
     pub fn wait_for(&self, limit: Duration) -> impl Future<Output = Result<bool, LockError>> + Send + use<> {
-        let WaitLimit { wait, until } = WaitLimit::of(limit, &**self.0.handle().session());
-        let passed = attempt(self.0.requests.wait(&Await { wait }, until));
-        async move { Ok(passed.await?.is_some()) }
+        let requests = self.0.requests.clone();
+        let waiting = async move {
+            requests.keep_waiting(limit.into(), |wait, until| requests.pass(&Await { wait }, until)).await
+        };
+        attempt(waiting).map_ok(|passed| passed.is_some())
     }
 
     /// Returns the remaining count, which is zero if the latch is open.

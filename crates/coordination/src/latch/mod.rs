@@ -10,10 +10,9 @@
 //! # Example
 #![doc = example!(r#"
 let latch = DistributedCountDownLatch::open(&session, "/migrated", 2).await?;
-let waiting = latch.wait();
 assert_eq!(latch.count_down(1).await?, 1);
 assert_eq!(latch.count_down(1).await?, 0);
-waiting.await?;
+latch.wait().await?;
 "#)]
 
 mod handle;

@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use atomix_resource::grant::{Denied, Wait};
 use atomix_resource::{Consistency, Handle, ResourceError, ResourceHandle, Session, Sharing, open};
+use futures_util::TryFutureExt as _;
 
 use crate::error::LockError;
-use crate::guard::contender::{Contender, PendingGuard};
-use crate::guard::wait_limit::{WaitLimit, attempt};
+use crate::guard::contender::{Contender, attempt};
+use crate::guard::inner::GuardInner;
 use crate::guard::{LockGuard, ReadGuard};
 use crate::lock::Lock;
 use crate::lock::operations::{Acquire, Share, Shares};
@@ -21,10 +23,10 @@ use crate::lock::operations::{Acquire, Share, Shares};
 /// A task can, however, reacquire the lock while it still has a lost guard, under the conditions described
 /// for [`DistributedLock::lock`](crate::DistributedLock::lock).
 ///
-/// Each method normally submits its request when you call it, not when you first poll the future.
-/// [`DistributedLock`](crate::DistributedLock) describes the exception. Dropping the future cancels the
-/// request, and releases the lock if it was already acquired. The handle is cheap to clone, and all clones
-/// refer to the same lock.
+/// A request starts when you first poll its future, and continues if the client recovers from a lost session.
+/// Dropping the future cancels the request, and releases the lock if it was already acquired.
+///
+/// The handle is cheap to clone, and all clones refer to the same lock.
 #[derive(Clone, Debug)]
 pub struct DistributedReadWriteLock(Arc<Contender<Lock>>);
 
@@ -36,8 +38,7 @@ impl DistributedReadWriteLock {
     /// Fails for the same reasons as [`DistributedLock::lock`](crate::DistributedLock::lock).
     #[track_caller]
     pub fn read(&self) -> impl Future<Output = Result<ReadGuard, LockError>> + Send + use<> {
-        let request = self.share(WaitLimit::FOREVER);
-        async move { Ok(ReadGuard(request.await?)) }
+        self.share(Wait::Forever).map_ok(ReadGuard).err_into()
     }
 
     /// Acquires the lock for writing, waiting behind any earlier requests.
@@ -46,8 +47,7 @@ impl DistributedReadWriteLock {
     /// Fails for the same reasons as [`DistributedReadWriteLock::read`].
     #[track_caller]
     pub fn write(&self) -> impl Future<Output = Result<LockGuard, LockError>> + Send + use<> {
-        let request = self.acquire(WaitLimit::FOREVER);
-        async move { Ok(LockGuard(request.await?)) }
+        self.acquire(Wait::Forever).map_ok(LockGuard).err_into()
     }
 
     /// Acquires the lock for reading if that is possible without waiting. Returns `None` if a writer holds
@@ -61,8 +61,7 @@ impl DistributedReadWriteLock {
     /// is unreachable for longer than the operation timeout.
     #[track_caller]
     pub fn try_read(&self) -> impl Future<Output = Result<Option<ReadGuard>, LockError>> + Send + use<> {
-        let request = attempt(self.share(WaitLimit::NONE));
-        async move { Ok(request.await?.map(ReadGuard)) }
+        attempt(self.share(Wait::No).map_ok(ReadGuard))
     }
 
     /// Acquires the lock for writing if that is possible without waiting. Returns `None` if a reader or a
@@ -76,11 +75,10 @@ impl DistributedReadWriteLock {
     /// is unreachable for longer than the operation timeout.
     #[track_caller]
     pub fn try_write(&self) -> impl Future<Output = Result<Option<LockGuard>, LockError>> + Send + use<> {
-        let request = attempt(self.acquire(WaitLimit::NONE));
-        async move { Ok(request.await?.map(LockGuard)) }
+        attempt(self.acquire(Wait::No).map_ok(LockGuard))
     }
 
-    /// Acquires the lock for reading, waiting at most `limit` from the time of the call. Returns `None` on
+    /// Acquires the lock for reading, waiting at most `limit`. Returns `None` on
     /// timeout.
     ///
     /// A `limit` of zero behaves like [`DistributedReadWriteLock::try_read`].
@@ -92,11 +90,10 @@ impl DistributedReadWriteLock {
         &self,
         limit: Duration,
     ) -> impl Future<Output = Result<Option<ReadGuard>, LockError>> + Send + use<> {
-        let request = attempt(self.share(self.wait_limit(limit)));
-        async move { Ok(request.await?.map(ReadGuard)) }
+        attempt(self.share(limit.into()).map_ok(ReadGuard))
     }
 
-    /// Acquires the lock for writing, waiting at most `limit` from the time of the call. Returns `None` on
+    /// Acquires the lock for writing, waiting at most `limit`. Returns `None` on
     /// timeout.
     ///
     /// A `limit` of zero behaves like [`DistributedReadWriteLock::try_write`].
@@ -108,8 +105,7 @@ impl DistributedReadWriteLock {
         &self,
         limit: Duration,
     ) -> impl Future<Output = Result<Option<LockGuard>, LockError>> + Send + use<> {
-        let request = attempt(self.acquire(self.wait_limit(limit)));
-        async move { Ok(request.await?.map(LockGuard)) }
+        attempt(self.acquire(limit.into()).map_ok(LockGuard))
     }
 }
 
@@ -155,18 +151,14 @@ impl DistributedReadWriteLock {
 }
 
 impl DistributedReadWriteLock {
-    fn wait_limit(&self, limit: Duration) -> WaitLimit {
-        WaitLimit::of(limit, &**self.0.handle().session())
+    #[track_caller]
+    fn share(&self, wait: Wait) -> impl Future<Output = Result<GuardInner, Denied>> + Send + use<> {
+        self.0.request(wait, |wait| Share { wait })
     }
 
     #[track_caller]
-    fn share(&self, limit: WaitLimit) -> PendingGuard {
-        self.0.request(&Share { wait: limit.wait }, limit)
-    }
-
-    #[track_caller]
-    fn acquire(&self, limit: WaitLimit) -> PendingGuard {
-        self.0.request(&Acquire { wait: limit.wait }, limit)
+    fn acquire(&self, wait: Wait) -> impl Future<Output = Result<GuardInner, Denied>> + Send + use<> {
+        self.0.request(wait, |wait| Acquire { wait })
     }
 }
 

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use atomix_resource::grant::{Capacity, GrantEvent, Permits, Verdict, Wait};
 use atomix_resource::management::{delete, exists};
 use atomix_resource::{Registry, Resource, ResourceError, Sequence, Session, SessionId};
-use atomix_testkit::loopback::{Loopback, ready};
+use atomix_testkit::loopback::{Loopback, ready, started};
 use test_histories::{Client, Step};
 
 use super::op::*;
@@ -85,7 +85,7 @@ fn open_as_is(session: &Arc<dyn Session>, permits: u32) -> DistributedSemaphore 
 fn fewer_permits_revoke_nothing_and_end_only_requests_that_can_never_fit() {
     let semaphore = open(&cluster().session(), 4);
     let [first, second] = [2, 2].map(|permits| ready(semaphore.acquire(permits)).unwrap());
-    let [small, large, last] = [1, 3, 1].map(|permits| semaphore.acquire(permits));
+    let [small, large, last] = [1, 3, 1].map(|permits| started(semaphore.acquire(permits)));
     assert_eq!(ready(semaphore.set_permits(2)), Ok(4));
     assert_eq!(ready(large).unwrap_err(), LockError::TooMany);
     assert!(!first.valid_for().is_zero() && !second.valid_for().is_zero());
@@ -94,7 +94,7 @@ fn fewer_permits_revoke_nothing_and_end_only_requests_that_can_never_fit() {
     assert_eq!((found.permits, found.available, found.waiting), (2, 0, 2));
     drop(second);
     let _held = [small, last].map(|request| ready(request).unwrap());
-    let waiting = semaphore.acquire(2);
+    let waiting = started(semaphore.acquire(2));
     assert_eq!(ready(semaphore.set_permits(4)), Ok(2));
     let _served = ready(waiting).unwrap();
 }
@@ -106,7 +106,7 @@ fn a_full_queue_is_served_or_refused() {
         let semaphore = open(&loopback.session(), 2);
         let _held = ready(semaphore.acquire(2)).unwrap();
         let requests: Vec<_> =
-            (0..atomix_resource::limits::LOCK_WAITERS).map(|_| semaphore.acquire(2)).collect();
+            (0..atomix_resource::limits::LOCK_WAITERS).map(|_| started(semaphore.acquire(2))).collect();
         ready(semaphore.set_permits(permits)).unwrap();
         loopback.advance(std::time::Duration::from_millis(1));
         assert_eq!(ready(semaphore.inspect()).unwrap().waiting, 0);

@@ -8,7 +8,7 @@ use atomix_resource::delegation::{
 };
 use atomix_resource::grant::Wait;
 use atomix_resource::{Feature, Registry, Resource, Session};
-use atomix_testkit::loopback::{Loopback, ready};
+use atomix_testkit::loopback::{Loopback, ready, started};
 
 use crate::lock::Lock;
 use crate::lock::operations::{Acquire, Leave, Share};
@@ -198,8 +198,8 @@ fn l31_an_absent_request_is_passed_over_and_keeps_its_place() {
     let lock = scene.lock();
     let first = ready(lock.lock()).unwrap();
     scene.wait_in_vain();
-    let second = lock.lock();
-    let _third = lock.lock();
+    let second = started(lock.lock());
+    let _third = started(lock.lock());
     ready(first.unlock()).unwrap();
     let second = ready(second).unwrap();
     assert_eq!(scene.act(ask(acquire(), 0)), Answer::Waiting);
@@ -226,7 +226,7 @@ fn l31_a_writer_holds_readers_back_only_if_it_keeps_polling() {
     let lock = ready(DistributedReadWriteLock::open(&scene.gateway, "/l")).unwrap();
     let first = ready(lock.read()).unwrap();
     assert_eq!(scene.act(ask(acquire(), 0)), Answer::Waiting);
-    let second = lock.read();
+    let second = started(lock.read());
     assert_eq!(ready(lock.readers()).unwrap(), 1);
     assert_eq!(scene.end_poll(), Answer::Busy);
     let second = ready(second).unwrap();
@@ -234,7 +234,7 @@ fn l31_a_writer_holds_readers_back_only_if_it_keeps_polling() {
     // A writer that has returned must not starve, so no reader enters between its polls.
     scene.wait_in_vain();
     assert!(ready(lock.try_read()).unwrap().is_none());
-    let third = lock.read();
+    let third = started(lock.read());
     scene.wait_in_vain();
     assert_eq!(ready(lock.readers()).unwrap(), 2);
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use atomix_resource::{NotDone, ResourceError, Session};
 use atomix_session::RecoveringSession;
-use atomix_testkit::loopback::{Loopback, ready};
+use atomix_testkit::loopback::{Loopback, ready, started};
 
 use crate::register::loopback;
 use crate::{DistributedLeaderElection, DistributedLock, DistributedSemaphore, LockError};
@@ -33,9 +33,9 @@ fn s14_no_session_opens_while_a_guard_is_held() {
     loopback.expire(client.id());
     assert_eq!(guard.valid_for(), Duration::ZERO);
     // Retrying does not help: the program has to drop the guards first.
-    assert_eq!(ready(lock.lock()).unwrap_err(), not_done(NotDone::SessionEnded));
+    assert_eq!(ready(lock.try_lock()).unwrap_err(), not_done(NotDone::SessionEnded));
     drop((guard, permit));
-    assert_eq!(ready(lock.lock()).unwrap_err(), not_done(NotDone::Recovering));
+    assert_eq!(ready(lock.try_lock()).unwrap_err(), not_done(NotDone::Recovering));
     loopback.recover(&client);
     let guard = ready(lock.lock()).unwrap();
     assert!(guard.valid_for() > Duration::ZERO);
@@ -43,22 +43,20 @@ fn s14_no_session_opens_while_a_guard_is_held() {
 }
 
 #[test]
-fn s14_a_request_is_not_repeated() {
+fn s14_a_waiting_request_is_repeated_once_in_the_next_session() {
     let (loopback, client, session) = client();
     let other = ready(DistributedLock::open(&loopback.session(), "/lock")).unwrap();
     let held = ready(other.lock()).unwrap();
     let lock = ready(DistributedLock::open(&session, "/lock")).unwrap();
-    let waiting = lock.lock();
+    let mut waiting = started(lock.lock());
     loopback.expire(client.id());
     loopback.recover(&client);
-    assert!(matches!(ready(waiting), Err(error) if error.is_not_done()));
-    assert_eq!(ready(lock.queue_len()), Ok(0));
-    // A request of the next session can have the number of an earlier one.
-    let mut waiting = pin!(lock.lock());
+    // The request of the next session can have the number of the earlier one.
     let mut cx = Context::from_waker(Waker::noop());
     assert!(waiting.as_mut().poll(&mut cx).is_pending());
+    assert_eq!(ready(lock.queue_len()), Ok(1));
     drop(held);
-    assert!(matches!(waiting.poll(&mut cx), Poll::Ready(Ok(_))));
+    assert!(ready(waiting).is_ok());
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use atomix_coordination::{DistributedLock, LockGuard};
 use atomix_resource::Session;
-use atomix_testkit::loopback::{Loopback, ready};
+use atomix_testkit::loopback::{Loopback, ready, started};
 
 use crate::support::{Disturbed, Trouble, is_free, lock, loopback, poll};
 
@@ -153,7 +153,7 @@ fn a_clone_or_a_guard_or_a_wait_keeps_the_sink_and_the_last_of_them_takes_it_awa
     let lock = session.lock();
     let clone = lock.clone();
     let guard = ready(lock.lock()).unwrap();
-    let waiting = lock.lock();
+    let waiting = started(lock.lock());
     // One sink takes the events of the lock, and one the notices of operators.
     for left in [Box::new(lock) as Box<dyn std::any::Any>, Box::new(clone), Box::new(guard)] {
         assert_eq!(session.sinks(), 2);

@@ -7,7 +7,7 @@ use atomix_coordination::legacy::lock::LockState;
 use atomix_coordination::{DistributedLock, LockError, LockGuard, NotDone, ResourceError, Token};
 use atomix_resource::management::{Deleted, delete, exists};
 use atomix_resource::{Handle, Registry, Resource, Session, Sharing, limits};
-use atomix_testkit::loopback::{Loopback, ready};
+use atomix_testkit::loopback::{Loopback, ready, started};
 
 use crate::support::{Disturbed, Trouble, bulk_loopback, is_free, lock, loopback, open, poll};
 
@@ -22,7 +22,7 @@ fn l1_waiters_come_in_the_order_of_calls_each_hand_over_in_one_commit() {
     let loopback = loopback();
     let locks = [(); 4].map(|()| lock(&loopback));
     let mut guard = ready(locks[0].lock()).unwrap();
-    let mut waiting: Vec<_> = locks[1..].iter().map(|lock| Box::pin(lock.lock())).collect();
+    let mut waiting: Vec<_> = locks[1..].iter().map(|lock| started(lock.lock())).collect();
     waiting.reverse();
     while let Some(mut next) = waiting.pop() {
         assert!(poll(&mut next).is_pending());
@@ -42,7 +42,7 @@ fn waiting_causes_no_entry() {
     let loopback = loopback();
     let _guard = ready(lock(&loopback).lock()).unwrap();
     let lock = lock(&loopback);
-    let mut waiting = Box::pin(lock.lock());
+    let mut waiting = started(lock.lock());
     let before = loopback.applied().0;
     loopback.advance(100 * SECOND);
     assert!(poll(&mut waiting).is_pending());
@@ -69,8 +69,8 @@ fn l4_the_cluster_ends_a_wait_when_its_time_is_up() {
     let (ada, bob) = (lock(&loopback), lock(&loopback));
     let guard = ready(ada.lock()).unwrap();
     // Nobody polls them, so that no timer of this process could do it.
-    let short = bob.try_lock_for(SECOND);
-    let long = bob.try_lock_for(3 * SECOND);
+    let short = started(bob.try_lock_for(SECOND));
+    let long = started(bob.try_lock_for(3 * SECOND));
     loopback.advance(SECOND - Duration::from_millis(1));
     assert_eq!(ready(ada.queue_len()), Ok(2));
     loopback.advance(Duration::from_millis(1));
@@ -89,7 +89,7 @@ fn l4_a_wait_ends_when_its_time_is_up_also_if_no_word_comes_from_the_cluster() {
     *session.deaf.lock().unwrap() = true;
     let bob = session.lock();
     session.meets(Trouble::Slow);
-    let mut waiting = Box::pin(bob.try_lock_for(SECOND));
+    let mut waiting = started(bob.try_lock_for(SECOND));
     drop(guard); // The grant is in progress, and is not heard of.
     assert_eq!(ready(ada.holder()).unwrap().unwrap().session, session.id());
     assert!(poll(&mut waiting).is_pending());
@@ -103,7 +103,7 @@ fn l4_a_dropped_wait_leaves_the_queue() {
     let loopback = loopback();
     let locks = [(); 3].map(|()| lock(&loopback));
     let guard = ready(locks[0].lock()).unwrap();
-    let (given_up, waiting) = (locks[1].lock(), locks[2].lock());
+    let (given_up, waiting) = (started(locks[1].lock()), started(locks[2].lock()));
     drop(given_up);
     assert_eq!(ready(locks[0].queue_len()), Ok(1));
     drop(guard);
@@ -115,8 +115,8 @@ fn a_wait_that_is_over_leaves_no_timer() {
     let loopback = loopback();
     let (ada, bob) = (lock(&loopback), lock(&loopback));
     let guard = ready(ada.lock()).unwrap();
-    let next = bob.try_lock_for(SECOND);
-    drop(bob.try_lock_for(SECOND));
+    let next = started(bob.try_lock_for(SECOND));
+    drop(started(bob.try_lock_for(SECOND)));
     drop(guard);
     assert!(ready(next).unwrap().is_some());
     let before = loopback.applied().0;
@@ -135,7 +135,7 @@ fn l4_a_grant_that_crosses_a_cancel_is_released() {
     assert!(ready(ada.holder()).unwrap().is_some());
     drop(waiting);
     assert!(is_free(&ada));
-    drop(bob.lock());
+    drop(started(bob.lock()));
     assert!(is_free(&ada));
 }
 
@@ -204,7 +204,9 @@ fn a_grant_that_arrives_with_the_end_of_the_session_is_none() {
     let session = loopback.session();
     let ada = lock(&loopback);
     let bob = open(&session);
-    let acquired = bob.lock();
+    let held = ready(ada.lock()).unwrap();
+    let acquired = started(bob.lock());
+    drop(held);
     loopback.expire(session.id());
     assert_eq!(ready(acquired).unwrap_err(), session_ended());
     assert!(is_free(&ada));
@@ -217,7 +219,7 @@ fn when_the_holder_s_session_ends_the_next_has_it_in_that_entry() {
     let ada = open(&session);
     let bob = lock(&loopback);
     let guard = ready(ada.lock()).unwrap();
-    let waiting = bob.lock();
+    let waiting = started(bob.lock());
     loopback.expire(session.id());
     let next = ready(waiting).unwrap();
     assert_eq!(next.token(), Token::from(loopback.applied().0));
@@ -235,8 +237,8 @@ fn s9_nothing_is_granted_to_a_session_that_has_ended_and_is_not_cleaned_up() {
     let cat = lock(&loopback);
     let guard = ready(ada.lock()).unwrap();
     // More than one slice removes.
-    let dead: Vec<_> = (0..1_000).map(|_| bob.lock()).collect();
-    let alive = cat.lock();
+    let dead: Vec<_> = (0..1_000).map(|_| started(bob.lock())).collect();
+    let alive = started(cat.lock());
     loopback.close(session.id());
     assert!(loopback.is_cleaning());
     let left = ready(ada.queue_len()).unwrap();
@@ -253,7 +255,7 @@ fn a_full_queue_refuses() {
     let loopback = bulk_loopback();
     let lock = lock(&loopback);
     let guard = ready(lock.lock()).unwrap();
-    let waiting: Vec<_> = (0..limits::LOCK_WAITERS).map(|_| lock.lock()).collect();
+    let waiting: Vec<_> = (0..limits::LOCK_WAITERS).map(|_| started(lock.lock())).collect();
     assert_eq!(ready(lock.lock()).unwrap_err(), LockError::QueueFull);
     assert!(LockError::QueueFull.is_not_done());
     drop(waiting);
@@ -282,7 +284,7 @@ fn l3_a_forced_deletion_zeroes_the_guard_first_and_waits_for_its_holder() {
     let ada = lock(&loopback);
     let bob = open(&session);
     let guard = ready(ada.lock()).unwrap();
-    let waiting = bob.lock();
+    let waiting = started(bob.lock());
     let mut lost = Box::pin(guard.lost());
     assert!(poll(&mut lost).is_pending());
 
@@ -321,7 +323,9 @@ fn l3_a_grant_that_was_revoked_before_its_caller_looked_counts_nothing() {
     let loopback = loopback();
     let session = loopback.session();
     let lock = open(&session);
-    let acquired = lock.lock();
+    let held = ready(lock.lock()).unwrap();
+    let acquired = started(lock.lock());
+    drop(held);
     assert_eq!(ready(delete(&session, "/lock", true)), Ok(Deleted::Revoking));
     let guard = ready(acquired).unwrap();
     assert_eq!(guard.valid_for(), Duration::ZERO);
@@ -348,7 +352,7 @@ fn l1_tokens_ascend_also_behind_a_snapshot() {
 
 /// One holder, and one request that waits with a time limit.
 fn in_use(ada: &DistributedLock, bob: &DistributedLock) -> (LockGuard, impl Future + use<>) {
-    (ready(ada.lock()).unwrap(), bob.try_lock_for(SECOND))
+    (ready(ada.lock()).unwrap(), started(bob.try_lock_for(SECOND)))
 }
 
 #[test]

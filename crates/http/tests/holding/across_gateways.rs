@@ -34,7 +34,7 @@ async fn l31_grants_tasks_and_places_outlive_their_gateway() {
     let guard = lock.lock().await.unwrap();
     let stop = async {
         until_waiters(&world.atomix, "/l", 1).await;
-        let behind = lock.lock();
+        let behind = tokio::spawn(lock.lock());
         until_waiters(&world.atomix, "/l", 2).await;
         world.gateway.stop();
         Box::new(behind)

@@ -74,10 +74,11 @@ async fn a_waiter_keeps_its_place_between_polls() {
     let poll = format!("{LOCK}?wait_ms=20");
     assert_eq!(waiter.put(&poll, "").await.problem(), (409, "held"));
     until_waiters(&atomix, "/l", 1).await;
-    let behind = lock.lock();
+    let behind = tokio::spawn(lock.lock());
+    until_waiters(&atomix, "/l", 2).await;
     assert_eq!(waiter.put(&poll, "").await.problem(), (409, "held"));
     assert_eq!(http.get(LOCK).await.ok()["waiters"][0]["session"], number);
-    drop(behind);
+    behind.abort();
     guard.unlock().await.unwrap();
     waiter.put(&format!("{LOCK}?wait_ms=30000"), "").await.ok();
 }

@@ -53,7 +53,8 @@
 //! - If you drop the future without ever polling it, the request becomes *one-way*. It keeps its position in
 //!   the queue and is handled like any other request, even after its timeout or if the sending client then
 //!   goes away. If you drop the bus or close the client, the bus keeps trying to deliver the request until
-//!   its timeout, and closing the client waits for that.
+//!   its timeout. Closing the client waits for that, and returns an error that says how many one-way requests
+//!   were lost, for example because they timed out or had no consumer.
 //! - If you drop the future after polling it, the request is *abandoned*. The same happens if the request
 //!   times out or the sending client goes away. An abandoned request may still be handled, but only when no
 //!   other request is waiting.

@@ -1,6 +1,7 @@
-//! The retry policy that all handles share: which errors are temporary, and how long to pause between
-//! attempts.
+//! The retry policy that all handles share: which errors are temporary, how long to pause between attempts,
+//! and how long to wait for the next session.
 
+use std::future::pending;
 use std::time::Duration;
 
 use atomix_session::Session;
@@ -64,19 +65,70 @@ pub(crate) fn is_retryable(error: &ResourceError) -> bool {
     error.is_transient() || is_between_sessions(error)
 }
 
+/// How long to wait for the next session while the application keeps a lost guard.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Patience {
+    /// Give up once the guard has blocked recovery for the operation timeout.
+    Limited,
+    Unlimited,
+}
+
 impl<R: Resource> Handle<R> {
+    /// Waits until the resource is open in a live session.
+    pub(crate) async fn next_session(&self, patience: Patience) -> Result<(), ResourceError> {
+        let is_open = || !self.open_instance().session.state().is_final();
+        let Some(client) = self.recovering_client() else {
+            return if is_open() { Ok(()) } else { Err(self.session_ended()) };
+        };
+        let stalled_by = || client.stalled_by().filter(|_| patience == Patience::Limited);
+        while client.recovered(|| is_open() || stalled_by().is_some()).await {
+            match stalled_by() {
+                Some(guards) => return Err(ResourceError::RecoveryBlocked(guards)),
+                None if is_open() => return Ok(()),
+                // The application has just dropped its guards.
+                None => {}
+            }
+        }
+        Err(self.session_ended())
+    }
+
+    /// Waits until a lost guard has blocked recovery for so long that this handle's streams give up.
+    pub(crate) async fn recovery_blocked(&self) {
+        let client = self.recovering_client().filter(|client| !client.lets_calls_wait());
+        let Some(client) = client else { return pending().await };
+        if !client.recovered(|| client.stalled_by().is_some()).await {
+            pending().await
+        }
+    }
+
+    /// Waits like [`Handle::recovered`].
+    ///
+    /// # Errors
+    /// Returns the reason why `recovered` would return `false`.
+    #[doc(hidden)]
+    pub async fn until_recovered(&self) -> Result<(), ResourceError> {
+        let waits = self.waiting_client().is_some();
+        self.next_session(if waits { Patience::Unlimited } else { Patience::Limited }).await
+    }
+
     /// Waits until a call that failed with `error` can be retried, in this session or the next one.
     ///
-    /// Returns `false` if retrying can't help.
+    /// # Errors
+    /// Returns `error` if retrying can't help, and [`ResourceError::RecoveryBlocked`] if a lost guard keeps
+    /// the next session from opening.
     #[doc(hidden)]
-    pub async fn wait_to_retry(&self, error: &ResourceError, backoff: &mut Backoff) -> bool {
-        if !is_retryable(error) {
-            return false;
+    pub async fn wait_to_retry(
+        &self,
+        error: ResourceError,
+        backoff: &mut Backoff,
+    ) -> Result<(), ResourceError> {
+        if !is_retryable(&error) {
+            return Err(error);
         }
-        if !is_between_sessions(error) {
+        if !is_between_sessions(&error) {
             backoff.pause(&*self.open_instance().session).await;
         }
-        self.recovered().await
+        self.until_recovered().await.map_err(|end| if is_between_sessions(&end) { error } else { end })
     }
 
     /// Runs `call` repeatedly until it succeeds or retrying can't help.
@@ -96,9 +148,7 @@ impl<R: Resource> Handle<R> {
                 Ok(reply) => return Ok(reply),
                 Err(error) => error,
             };
-            if !self.wait_to_retry(&error, &mut backoff).await {
-                return Err(error);
-            }
+            self.wait_to_retry(error, &mut backoff).await?;
         }
     }
 }

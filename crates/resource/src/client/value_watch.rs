@@ -76,8 +76,11 @@ impl From<Stop> for StreamEnd {
 }
 
 impl From<ResourceError> for Stop {
-    fn from(_: ResourceError) -> Self {
-        Stop::Finished
+    fn from(error: ResourceError) -> Self {
+        match error {
+            ResourceError::RecoveryBlocked(_) => Stop::Lost(StreamEnd::RecoveryBlocked),
+            _ => Stop::Finished,
+        }
     }
 }
 

@@ -142,6 +142,9 @@ pub enum ResourceError {
     /// The servers rejected the fencing token of a [fenced](crate::Handle::fenced) command, so nothing was
     /// changed.
     Fenced(FenceRefusal),
+    /// A worker, stream or wait stopped waiting for the client's next session, because the application kept
+    /// a lost guard for the whole operation timeout. The string says which guards it has to drop.
+    RecoveryBlocked(String),
 }
 
 /// The end of every message about a feature that the cluster hasn't enabled.
@@ -201,6 +204,11 @@ impl Display for ResourceError {
             }
             Self::PartlyDone(reason) => write!(f, "partly done: {reason}"),
             Self::Fenced(reason) => write!(f, "refused: {reason}"),
+            Self::RecoveryBlocked(guards) => write!(
+                f,
+                "not done: the session has ended, and the client can't recover until the application drops \
+                 {guards}"
+            ),
         }
     }
 }
@@ -367,6 +375,7 @@ impl HasEffect for ResourceError {
             | ResourceError::NotOpen
             | ResourceError::NotUnderstood { .. }
             | ResourceError::Declined(_)
+            | ResourceError::RecoveryBlocked(_)
             | ResourceError::Fenced(_) => Effect::NotDone,
             ResourceError::Unknown(_) | ResourceError::PartlyDone(_) => Effect::Unknown,
             ResourceError::Unconfirmed(_)
@@ -438,7 +447,9 @@ impl HasEffect for PermissionRefusal {
 impl HasEffect for StreamEnd {
     fn effect(&self) -> Effect {
         match self {
-            StreamEnd::Lagged | StreamEnd::Ended | StreamEnd::Interrupted => Effect::NotDone,
+            StreamEnd::Lagged | StreamEnd::Ended | StreamEnd::Interrupted | StreamEnd::RecoveryBlocked => {
+                Effect::NotDone
+            }
         }
     }
 }

@@ -1,5 +1,7 @@
 //! The responses and events of resources that grant locks, permits and the like.
 
+use std::time::Duration;
+
 use atomix_protocol::{Index, Sequence};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -13,6 +15,13 @@ pub enum Wait {
     Milliseconds(u64),
     /// The request waits until it is granted, with no time limit.
     Forever,
+}
+
+/// Rounds the time up to whole milliseconds.
+impl From<Duration> for Wait {
+    fn from(limit: Duration) -> Self {
+        Wait::Milliseconds(limit.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX))
+    }
 }
 
 /// A resource's decision on a request for a lock, permit or other grant.

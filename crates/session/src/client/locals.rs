@@ -3,7 +3,8 @@
 use std::any::{Any, TypeId};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -25,6 +26,8 @@ struct LocalTable {
     /// Has one receiver for each task that closing the client must wait for. The value is the longest time
     /// that one of those tasks has asked for.
     unfinished: watch::Sender<Duration>,
+    /// The number of one-way messages that those tasks couldn't deliver.
+    lost_messages: Arc<AtomicU64>,
 }
 
 /// Makes closing the client wait until this value is dropped.
@@ -33,12 +36,18 @@ struct LocalTable {
 pub struct ClosingDelay {
     time: watch::Sender<Duration>,
     _unfinished: watch::Receiver<Duration>,
+    lost_messages: Arc<AtomicU64>,
 }
 
 impl ClosingDelay {
     /// Asks the client to wait at least this long after its session has closed.
     pub fn ask_for(&self, time: Duration) {
         self.time.send_modify(|longest| *longest = time.max(*longest));
+    }
+
+    /// Makes closing the client report that this many more one-way messages were lost.
+    pub fn report_lost(&self, messages: u64) {
+        self.lost_messages.fetch_add(messages, Ordering::Relaxed);
     }
 }
 
@@ -56,8 +65,7 @@ impl Locals {
         create: impl FnOnce() -> Arc<T>,
     ) -> Arc<T> {
         let key = (path.clone(), TypeId::of::<T>());
-        // Ignoring poisoning is safe, because a closure that panics leaves the table unchanged.
-        let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.table();
         let found = table.values.get(&key).and_then(|value| value.upgrade()?.downcast::<T>().ok());
         if let Some(found) = found.as_ref().filter(|found| fits(found)) {
             return found.clone();
@@ -84,7 +92,18 @@ impl Locals {
     #[must_use]
     pub fn delay_closing(&self) -> ClosingDelay {
         let time = self.unfinished();
-        ClosingDelay { _unfinished: time.subscribe(), time }
+        ClosingDelay {
+            _unfinished: time.subscribe(),
+            time,
+            lost_messages: self.table().lost_messages.clone(),
+        }
+    }
+
+    /// Returns the sum of the numbers that were passed to [`ClosingDelay::report_lost`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lost_messages(&self) -> u64 {
+        self.table().lost_messages.load(Ordering::Relaxed)
     }
 
     /// Returns the longest time that was passed to [`ClosingDelay::ask_for`].
@@ -101,7 +120,12 @@ impl Locals {
     }
 
     fn unfinished(&self) -> watch::Sender<Duration> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).unfinished.clone()
+        self.table().unfinished.clone()
+    }
+
+    fn table(&self) -> MutexGuard<'_, LocalTable> {
+        // Ignoring poisoning is safe, because a closure that panics leaves the table unchanged.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

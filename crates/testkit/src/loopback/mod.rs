@@ -44,7 +44,7 @@ mod upgrade;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{self, Poll, Waker};
 use std::time::Duration;
@@ -299,6 +299,20 @@ pub fn ready<F: Future>(future: F) -> F::Output {
              happened, such as a timer or another client's call"
         ),
     }
+}
+
+/// Polls a future once, and returns a future for its output.
+///
+/// Use this function to submit a request that only starts when it is polled, such as one for a lock.
+pub fn started<F: Future>(future: F) -> Pin<Box<impl Future<Output = F::Output>>> {
+    let mut future = Box::pin(future);
+    let first = future.as_mut().poll(&mut task::Context::from_waker(Waker::noop()));
+    Box::pin(async move {
+        match first {
+            Poll::Ready(output) => output,
+            Poll::Pending => future.await,
+        }
+    })
 }
 
 /// Returns the operations and features to enable. There is only one server, so this is everything that its

@@ -7,6 +7,7 @@ use atomix::coordination::{Fence, FenceError, Token};
 use atomix::{Atomix, DistributedLock, DistributedReadWriteLock, DistributedSemaphore, LockError};
 use atomix_programs::simulate_known;
 use atomix_sim::{Fault, Result, Service, mark};
+use atomix_testkit::loopback::started;
 
 use crate::coordination::client::{Client, exercise, expect};
 use crate::coordination::guards::{Grants, Ways};
@@ -135,7 +136,7 @@ async fn increment(store: &Service<Store>, token: Token) -> Result<(), FenceErro
 
 /// Makes many requests at once. Unless they are granted in their order, this waits for ever.
 async fn queue(model: &Model, lock: &DistributedLock, requests: u64) -> Result {
-    for request in (0..requests).map(|_| lock.lock()).collect::<Vec<_>>() {
+    for request in (0..requests).map(|_| started(lock.lock())).collect::<Vec<_>>() {
         let guard = request.await?;
         model.lock.exclusive(guard.token(), guard);
     }

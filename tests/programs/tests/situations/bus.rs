@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use atomix::messaging::bus::{Consumer, Producer};
-use atomix::{Atomix, BusError, Cluster, DistributedMessageBus};
+use atomix::{Atomix, BusError, Cluster, DistributedMessageBus, Error};
 use atomix_sim::{Fault, Result, Simulation};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -225,6 +225,54 @@ async fn one_way_requests_take_effect_in_order_after_their_time_and_their_client
     sleep(5 * SECOND).await;
     assert!(seen.lock().unwrap().iter().copied().filter(|number| *number != 999).eq(0..200));
     Ok(())
+}
+
+#[tokio::test]
+async fn closing_reports_one_way_requests_that_had_no_consumer() -> Result {
+    let cluster = atomix_sim::cluster(1).await?;
+    let (client, caller) = open(&cluster, "caller").await?;
+    let producer = caller.producer("nobody");
+    // The application already knows about the failure of a request that it awaited.
+    assert!(producer.send::<_, ()>(&0).await.is_err());
+    drop(producer.send::<_, ()>(&1));
+    let dropped_late = producer.send::<_, ()>(&2);
+    sleep(SECOND).await;
+    drop(dropped_late);
+    let closed = client.close().await;
+    assert!(matches!(closed, Err(Error::MessagesLost(2))), "{closed:?}");
+    Ok(())
+}
+
+#[test]
+fn closing_reports_one_way_requests_to_a_consumer_that_is_cut_off() {
+    atomix_programs::simulate(&[], 1, |world| {
+        world.cluster(1);
+        world.processes(["shop"], async |process| {
+            let bus = process.atomix().await?.bus("/bus").await?;
+            bus.open("shop:9000").await?;
+            serve(bus.consumer("price").await?, Duration::ZERO);
+            pending().await
+        });
+        world.run_for(3 * SECOND);
+        let closed = Arc::new(Mutex::new(None));
+        let shared = closed.clone();
+        world.processes(["job"], async move |process| {
+            let atomix = process.atomix().await?;
+            let bus = atomix.bus("/bus").await?;
+            bus.open("job:9000").await?;
+            bus.producer("price").send::<_, u32>(&0).await?;
+            sleep(3 * SECOND).await;
+            (1..4).for_each(|number| drop(bus.producer("price").send::<_, u32>(&number)));
+            let result = atomix.close().await;
+            *shared.lock().expect("no panic") = Some(result);
+            pending().await
+        });
+        world.run_for(2 * SECOND);
+        world.inject("shop", Fault::Isolate, 60 * SECOND);
+        world.run_for(30 * SECOND);
+        let closed = closed.lock().expect("no panic").take();
+        assert!(matches!(closed, Some(Err(Error::MessagesLost(3)))), "{closed:?}");
+    });
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ use std::time::Duration;
 use atomix::{Atomix, AtomixBuilder, ClientState, Limit, MapError, NotDone, ResourceError};
 use atomix_programs::simulate;
 use atomix_sim::{Fault, Process, Result, World};
+use atomix_testkit::loopback::started;
 use tokio::time::{Instant, sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -162,7 +163,7 @@ fn calls_wait_for_the_next_session_in_their_order() {
         one.put(&0, &0).await?;
         cut_off(&atomix).await?;
         let first = other.put(&0, &1);
-        let locking = lock.lock();
+        let locking = started(lock.lock());
         drop(one.put(&0, &2));
         recovering(&atomix).await?;
         drop(other.put(&0, &3));

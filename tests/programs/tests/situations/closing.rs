@@ -75,12 +75,17 @@ async fn a_backlog_delays_closing_but_neither_locks_nor_callers() -> Result {
 #[tokio::test]
 async fn a_stuck_consumer_delays_closing_only_until_the_timeout() -> Result {
     let cluster = atomix_sim::cluster(1).await?;
-    let _stuck: Consumer<(u32, String), ()> = open(&cluster, "one").await?.1.consumer("jobs").await?;
+    let mut stuck: Consumer<(u32, String), ()> = open(&cluster, "one").await?.1.consumer("jobs").await?;
     let (client, bus) = open(&cluster, "job").await?;
     send_backlog(&bus, 9 * SECOND);
     let begun = Instant::now();
-    client.close().await?;
+    let closed = client.close().await;
     assert!((8 * SECOND..11 * SECOND).contains(&begun.elapsed()), "{:?}", begun.elapsed());
+    let mut missing = 8;
+    while timeout(SECOND, stuck.next()).await.is_ok() {
+        missing -= 1;
+    }
+    assert!(matches!(closed, Err(atomix::Error::MessagesLost(lost)) if lost == missing), "{closed:?}");
     Ok(())
 }
 

@@ -20,3 +20,4 @@ mod tasks;
 mod transactions;
 mod validity;
 mod vocabulary;
+mod waits;

@@ -10,6 +10,7 @@ use atomix::collections::queue::Outcome;
 use atomix::queue::{Missed, Schedule, TaskOptions, TaskState};
 use atomix_programs::{coarse_if_small, simulate};
 use atomix_sim::{Fault, Result};
+use atomix_testkit::loopback::started;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -118,7 +119,7 @@ async fn a_delayed_task_wakes_a_worker_that_waits() -> Result {
     let atomix = atomix_sim::atomix().await;
     let tasks = atomix.task_queue::<u32>("/tasks", QueueSettings::default()).await?;
     let begin = Instant::now();
-    let takes = [tasks.take(), tasks.take()];
+    let takes = [tasks.take(), tasks.take()].map(started);
     let delayed = |(task, delay)| (task, TaskOptions::new().delay(delay).priority(task as i8));
     tasks.submit_all_with([(3, Duration::MAX), (2, 20 * SECOND), (1, 10 * SECOND)].map(delayed)).await?;
     for (task, take) in (1..).zip(takes) {

@@ -223,9 +223,7 @@ async fn barriers(ada: Atomix, bob: Atomix, run: u64) -> Result {
     let theirs = bob.barrier(&path, 2).await?;
     tokio::try_join!(ours.wait(), theirs.wait())?;
     let latch = ada.latch("/latch", 1).await?;
-    let open = latch.wait();
-    latch.count_down(1).await?;
-    open.await?;
+    tokio::try_join!(latch.wait(), async { latch.count_down(1).await })?;
     ada.delete("/latch").await?;
     Ok(())
 }

@@ -183,6 +183,7 @@ fn add_settings_and_extras(scene: &mut Scene, count: u32, dead: Index) {
     scene.command(45, "ImportOnce", me, vec![([7_u64; 2], record())]).gives(FIRST);
     scene.query(46, "HasOrigins", vec![[7_u64; 2]]);
     scene.command(47, "AddTracked", me, (task(count), extras)).gives(FIRST);
+    scene.command(55, "AwaitOutcome", me, dead);
     scene.query(48, "Track", dead);
     scene.query(54, "Waited", dead);
     scene.query(44, "Imported", [7_u8; 16]);

@@ -76,11 +76,7 @@ pub(super) async fn submit_one(atomix: &Atomix, args: &Submit, task: &Any) -> Re
 }
 
 async fn await_outcome(tasks: &AnyTasks, task: &Any, options: &Submission, is_json: bool) -> Result {
-    let outcome = if *options == Submission::default() {
-        tasks.submit_and_wait(task).await?
-    } else {
-        tasks.submit_and_wait_with(task, options.for_task()).await?
-    };
+    let outcome = tasks.submit_and_wait_with(task, options.for_task()).await?;
     let text = match outcome {
         Outcome::Done => "done",
         Outcome::Dead => "dead",

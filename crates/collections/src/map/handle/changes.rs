@@ -380,7 +380,9 @@ fn interruption(end: &WatchEnd) -> Interruption {
         WatchEnd::Lagged | WatchEnd::SessionEnded => Interruption::Gap,
         // The failure may be temporary. If it isn't, the attempt to resubscribe will report it.
         WatchEnd::Unread(ResourceError::NotDone(_) | ResourceError::Unknown(_)) => Interruption::Gap,
-        WatchEnd::Deleted | WatchEnd::Undecodable | WatchEnd::Unread(_) => Interruption::End,
+        WatchEnd::Deleted | WatchEnd::Undecodable | WatchEnd::Unread(_) | WatchEnd::RecoveryBlocked(_) => {
+            Interruption::End
+        }
     }
 }
 

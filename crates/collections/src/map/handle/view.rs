@@ -230,7 +230,8 @@ assert!(!view.has_changed());
     ///
     /// # Errors
     /// Fails with [`StreamEnd::Ended`] if the view has [stopped updating](MapView::end) and this clone has
-    /// already seen all of its changes.
+    /// already seen all of its changes, and with [`StreamEnd::RecoveryBlocked`] if a lost guard keeps the client
+    /// from recovering.
     pub async fn changed(&self) -> Result<(), StreamEnd> {
         match &self.copy {
             ViewBackend::Table(view) => view.changed().await,

@@ -24,8 +24,7 @@ use atomix_resource::fencing::Fencing;
 use atomix_resource::grant::{Denied, Refusal, Requests, Wait};
 use atomix_resource::idempotency::{Keyable, KeyedRequest};
 use atomix_resource::{
-    Consistency, Effect, Handle, LocalTime, ResourceError, ResourceHandle, Session, Sharing, Transaction,
-    open,
+    Consistency, Effect, Handle, ResourceError, ResourceHandle, Session, Sharing, Transaction, open,
 };
 use bytes::Bytes;
 use serde::Serialize;
@@ -39,7 +38,6 @@ use super::error::QueueError;
 use super::op::{
     Clear, Contains, Given, Inspect, Inspection, Item, Peek, Pop, Push, QueueStatus, Remove, Returned, Take,
 };
-use super::settings::milliseconds;
 use super::state::Queue;
 
 /// A handle to a replicated queue of items of type `T`, which delivers each item to one client.
@@ -48,8 +46,8 @@ use super::state::Queue;
 /// use a [`DistributedTaskQueue`](crate::DistributedTaskQueue) instead. The
 /// [module documentation](crate::queue) describes the guarantees and limits of both.
 ///
-/// The handle is cheap to clone, and all clones share the same open queue. Each method submits its operation
-/// as soon as you call it, without waiting for the returned future to be polled.
+/// The handle is cheap to clone, and all clones share the same open queue. `take`, `take_for` and `pop` start
+/// when you first poll their futures. The other methods submit their operations as soon as you call them.
 pub struct DistributedQueue<T> {
     queue: Arc<Requests<Queue>>,
     /// The handle that sends the commands that add or remove items. It may carry a fencing token.
@@ -85,7 +83,8 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// Waits until an item is available and takes it for processing.
     ///
     /// The servers keep the item until you call [`Taken::done`], so it returns to the queue if this process
-    /// crashes. Waiting clients receive items in the order in which they asked for them.
+    /// crashes. Waiting clients receive items in the order in which they asked for them. If the client
+    /// recovers from a lost session, the wait continues.
     ///
     /// # Errors
     /// - Returns [`QueueError::Unreadable`] if the item can't be decoded. This uses up an attempt, and the
@@ -99,7 +98,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// Dropping the future doesn't lose an item or use up an attempt.
     #[track_caller]
     pub fn take(&self) -> impl Future<Output = Result<Taken<T>, QueueError>> + Send + use<T> {
-        let take = self.request(Location::caller(), Wait::Forever, None);
+        let take = self.request(Location::caller(), Wait::Forever);
         async move {
             let (lease, item) = take.await?;
             taken(lease, item).await
@@ -121,9 +120,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         &self,
         limit: Duration,
     ) -> impl Future<Output = Result<Option<Taken<T>>, QueueError>> + Send + use<T> {
-        let milliseconds = milliseconds(limit);
-        let until = (milliseconds > 0).then(|| self.queue.handle().session().now() + limit);
-        let take = self.request(Location::caller(), Wait::Milliseconds(milliseconds), until);
+        let take = self.request(Location::caller(), limit.into());
         async move {
             match take.await {
                 Ok((lease, item)) => taken(lease, item).await.map(Some),
@@ -138,8 +135,8 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// The item is removed before you process it, so it is lost if this process crashes. If you can't afford
     /// to lose items, use [`take`](DistributedQueue::take) instead.
     ///
-    /// The item is removed even if you drop the future. With a timeout or in `select!`, you should use
-    /// [`DistributedQueue::take_for`], which never loses an item.
+    /// Once you have polled the future, the item is removed even if you drop it. With a timeout or in
+    /// `select!`, you should use [`DistributedQueue::take_for`], which never loses an item.
     ///
     /// # Errors
     /// Returns [`QueueError::Unreadable`] if the item can't be decoded. The item is removed anyway, and the
@@ -148,8 +145,8 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     #[doc = atomix_resource::errors_doc!(effect)]
     #[doc(alias = "poll")]
     pub fn pop(&self) -> impl Future<Output = Result<Option<T>, QueueError>> + Send + use<T> {
-        let pop = self.writer.command(&Pop {});
-        async move { pop.await?.1.map(|value| read_after(Effect::Done, &value)).transpose() }
+        let writer = self.writer.clone();
+        async move { writer.command(&Pop {}).await?.1.map(|value| read_after(Effect::Done, &value)).transpose() }
     }
 }
 
@@ -327,13 +324,12 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         &self,
         location: &'static Location<'static>,
         wait: Wait,
-        until: Option<LocalTime>,
     ) -> impl Future<Output = Result<(Lease, Bytes), Denied>> + Send + use<T> {
         let writer = self.writer.clone();
         let queue = self.queue.clone();
-        let taking = self.queue.request_with_wait(location, &Take { wait }, wait, until);
         async move {
-            match taking.await? {
+            let attempt = |wait, until| queue.request_with_wait(location, &Take { wait }, wait, until);
+            match queue.keep_waiting(wait, attempt).await? {
                 (hold, Given::Item(Item { value, attempts, returned })) => Ok((
                     Lease { queue, writer, hold, attempts, returned, completion: Completion::default() },
                     value,

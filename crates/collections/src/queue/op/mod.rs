@@ -35,8 +35,8 @@ operations! {
         /// Completes and removes the item that a [`Take`] or [`Claim`] received. Both commands must be sent
         /// through the same resource instance. Returns whether the request still held the item.
         5: Done(request: Sequence) -> bool [for_readers, frees, in_transactions],
-        /// Withdraws a [`Take`], [`Claim`] or [`Submit`] that was sent through the same resource instance. If
-        /// the request holds an item, the item returns to the queue.
+        /// Withdraws a [`Take`], [`Claim`], [`Submit`] or [`AwaitOutcome`] that was sent through the same
+        /// resource instance. If the request holds an item, the item returns to the queue.
         ///
         /// No request has the number zero. A worker sends that number when it starts to shut down, which has
         /// the effect of [`Stopping`] for its own session.
@@ -140,6 +140,10 @@ operations! {
         /// Tells the queue that a worker takes no more tasks, so that no last attempt waits for it. The
         /// worker's next [`Claim`] undoes this. A gateway sends this command for its callers' sessions.
         52: Stopping(worker: SessionId) -> () [frees],
+        /// Waits for the outcome of a task that was added with [`AddTracked`].
+        ///
+        /// The request is rejected if the task isn't tracked, or if another request is already waiting for it.
+        55: AwaitOutcome(task: Index) -> Verdict<Given> [without_data],
     }
     queries {
         /// Returns the first available item without removing it.

@@ -78,7 +78,7 @@ impl Queue {
             // By default, a command that needs only read permission is assumed to write nothing. For a queue,
             // that holds only for `Watch` and `Unwatch`. `Done`, `Fail` and `Leave` also need only read
             // permission, but they remove or return an item.
-            Watch::NUMBER | Unwatch::NUMBER => KeysWritten::Nothing,
+            Watch::NUMBER | Unwatch::NUMBER | op::AwaitOutcome::NUMBER => KeysWritten::Nothing,
             op::Pop::NUMBER => KeysWritten::Removes(Keys::ONLY, Precondition::Always),
             op::Push::NUMBER => KeysWritten::Sets(Keys::ONLY, Precondition::Always),
             op::Enqueue::NUMBER if appends() => KeysWritten::Sets(Keys::ONLY, Precondition::Always),

@@ -1,9 +1,10 @@
-//! Keeps the outcomes of tracked tasks for callers that have no session, such as HTTP clients. Such a caller
-//! may ask any server for an outcome, even after the task has left the queue.
+//! Keeps the outcomes of tracked tasks, so that a caller can ask for one even after the task has left the
+//! queue. The caller may have lost its session in the meantime, or may have none, like an HTTP client.
 
 use std::mem::{replace, take};
 use std::time::Duration;
 
+use atomix_resource::grant::{Refusal, Verdict};
 use atomix_resource::{
     Answer, Apply, CommandContext, Context, Index, QueryContext, TimerId, memory, ordered,
 };
@@ -11,7 +12,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::Queue;
-use crate::queue::op::{AddTracked, Outcome, Rejected, Submitted, Track, Tracking};
+use crate::queue::op::{AddTracked, AwaitOutcome, Given, Outcome, Rejected, Submitted, Track, Tracking};
 
 /// The minimum time that an outcome is kept after its task leaves the queue. This equals the lifetime of the
 /// submission's idempotency record.
@@ -78,8 +79,28 @@ impl Apply<AddTracked> for Queue {
     }
 }
 
+impl Apply<AwaitOutcome> for Queue {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, AwaitOutcome { task }: AwaitOutcome) -> Verdict<Given> {
+        match self.tracking(task) {
+            Tracking::Ended(outcome) => Verdict::Granted(Given::Outcome(outcome)),
+            Tracking::Pending if !self.submitters.contains_key(&task) => {
+                self.submitters.insert(task, cx.caller());
+                self.submitted.insert(cx.caller(), task);
+                Verdict::Waiting
+            }
+            Tracking::Pending | Tracking::Untracked => Verdict::Refused(Refusal::Held),
+        }
+    }
+}
+
 impl Answer<Track> for Queue {
-    fn answer(&self, _: &QueryContext, Track { task: id }: Track) -> Tracking {
+    fn answer(&self, _: &QueryContext, Track { task }: Track) -> Tracking {
+        self.tracking(task)
+    }
+}
+
+impl Queue {
+    fn tracking(&self, id: Index) -> Tracking {
         if !self.outcomes.present.contains_key(&id) {
             let kept = self.outcomes.recent.get(&id).or_else(|| self.outcomes.older.get(&id));
             return kept.copied().map_or(Tracking::Untracked, Tracking::Ended);

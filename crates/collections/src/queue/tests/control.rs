@@ -70,7 +70,7 @@ fn l17_an_aborted_task_is_fenced_at_once_and_holds_up_its_group_until_its_attemp
 fn a_worker_stops_an_aborted_handler_and_continues_with_a_new_task_of_the_same_key() {
     let loopback = loopback();
     let tasks = numbers(&loopback, defaults().attempts(1));
-    let mut outcome = pin!(tasks.submit_and_wait_with(&1, TaskOptions::new().key("k")));
+    let outcome = tasks.submit_and_wait_with(&1, TaskOptions::new().key("k"));
     let begun = RefCell::new(Vec::new());
     let mut worker = pin!(tasks.worker().concurrency(2).run(async |task, _| {
         begun.borrow_mut().push(task);
@@ -84,8 +84,6 @@ fn a_worker_stops_an_aborted_handler_and_continues_with_a_new_task_of_the_same_k
     assert_eq!(*only(&tasks, TaskState::Waiting).task.as_ref().unwrap(), 3);
     run();
     assert_eq!(*begun.borrow(), [1, 3]);
-    assert!(poll(&mut outcome).is_pending());
-    loopback.advance(SECOND);
     assert_eq!(ready(outcome), Ok(Outcome::Removed));
     assert_eq!(ready(tasks.counts()), Ok(TaskCounts { in_hand: 1, ..TaskCounts::default() }));
 }

@@ -3,7 +3,7 @@
 use std::pin::pin;
 
 use atomix_resource::revocation::end_session;
-use atomix_testkit::loopback::ready;
+use atomix_testkit::loopback::{ready, started};
 
 use super::{Numbers, loopback, poll};
 use crate::queue::QueueSettings;
@@ -19,7 +19,7 @@ fn l19_a_task_passes_over_an_expelled_worker_and_keeps_its_attempts() {
 
     ready(end_session(&other, ended.id())).unwrap().unwrap();
     ready(queue.submit(&7)).unwrap();
-    let _late = idle.take();
+    let _late = started(idle.take());
     let taken = ready(queue.take()).unwrap();
     assert_eq!((*taken, taken.attempt().number()), (7, 1));
 }

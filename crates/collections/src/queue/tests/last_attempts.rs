@@ -7,7 +7,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use atomix_resource::{Feature, Registry};
-use atomix_testkit::loopback::{Loopback, ready};
+use atomix_testkit::loopback::{Loopback, ready, started};
 use tokio::sync::Notify;
 
 use super::tasks::{MS, SECOND, defaults, numbers, rules_of_0_1_6, take};
@@ -204,7 +204,7 @@ fn a_last_attempt_prefers_an_idle_worker_unless_that_one_has_failed_more() {
             ready(task.fail(Failure::retry_after(DAY, "no"))).unwrap();
         }
         fail_new(&first, 1);
-        let (mut at_first, mut at_other) = (pin!(first.take()), pin!(other.take()));
+        let (mut at_first, mut at_other) = (pin!(started(first.take())), pin!(started(other.take())));
         loopback.advance(2 * SECOND);
         let received = (poll(&mut at_first), poll(&mut at_other));
         assert_eq!((received.0.is_ready(), received.1.is_ready()), (!goes_to_other, goes_to_other));

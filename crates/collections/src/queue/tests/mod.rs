@@ -26,7 +26,7 @@ use atomix_resource::grant::{GrantEvent, Verdict, Wait};
 use atomix_resource::management::delete;
 use atomix_resource::stream::StreamEnd;
 use atomix_resource::{Index, Registry, Resource, ResourceError, Sequence, Session};
-use atomix_testkit::loopback::{Loopback, ready};
+use atomix_testkit::loopback::{Loopback, ready, started};
 use bytes::Bytes;
 use proptest::{collection::vec, prelude::*, test_runner::TestRunner};
 
@@ -216,7 +216,7 @@ fn handle(queue: &DistributedQueue<u8>, model: &mut Model, client: usize, step: 
             Some(taken) => model.hand_out(client, taken),
             None => assert!(model.ready.is_empty()),
         },
-        Step::Wait => model.waiting.push_back((client, Box::pin(queue.take()))),
+        Step::Wait => model.waiting.push_back((client, started(queue.take()))),
         Step::Done => {
             if let Some(late) = model.late.iter().position(|(of, _)| *of == client) {
                 assert_eq!(ready(model.late.remove(late).1.done()), Ok(false));
@@ -418,7 +418,7 @@ fn large_items_wait_for_a_congested_client_and_hold_up_no_other() {
     let open = |session| ready(DistributedQueue::<String>::open(session, "/q")).unwrap();
     let slow = open(&ada);
     let quick = open(&bob);
-    let takes: Vec<_> = (0..20).map(|_| slow.take()).collect();
+    let takes: Vec<_> = (0..20).map(|_| started(slow.take())).collect();
     loopback.mute(ada.id());
     for number in 0..21 {
         ready(quick.push(&format!("{number:02}{}", "x".repeat(1_000_000)))).unwrap();

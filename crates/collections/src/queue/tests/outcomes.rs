@@ -1,11 +1,13 @@
 //! Tests how long a queue keeps outcomes, and how they are encoded. `task_model` checks that each task has
 //! the right outcome.
 
+use std::pin::pin;
+
 use atomix_resource::{Index, Registry};
 use atomix_testkit::loopback::{Loopback, ready};
 
 use super::tasks::{SECOND, defaults, numbers, take};
-use super::{Numbers, loopback};
+use super::{Numbers, loopback, poll};
 use crate::queue::TaskOptions;
 use crate::queue::op::*;
 use crate::register;
@@ -42,11 +44,23 @@ fn no_tracked_task_is_added_before_an_upgrade_is_finished() {
 }
 
 #[test]
+fn a_submitter_polls_for_its_outcome_until_an_upgrade_is_finished() {
+    let loopback = Loopback::new(register(Registry::new()).as_of("std/queue", 54));
+    let tasks = numbers(&loopback, defaults());
+    let mut outcome = pin!(tasks.submit_and_wait(&1));
+    assert!(poll(&mut outcome).is_pending());
+    ready(take(&tasks).unwrap().done()).unwrap();
+    loopback.advance(SECOND);
+    assert_eq!(ready(outcome), Ok(Outcome::Done));
+}
+
+#[test]
 fn the_bytes_of_outcomes_never_change() {
     let task = NewTask { value: vec![7].into(), delay_ms: 2, priority: 3, key: None };
     let replies = [Tracking::Untracked, Tracking::Pending, Tracking::Ended(Outcome::Dead)];
     let messages = (AddTracked { task, extras: Extras::default() }, Track { task: Index(5) }, replies);
     assert_eq!(postcard::to_allocvec(&messages).unwrap(), [1, 7, 2, 3, 0, 0, 0, 0, 5, 0, 1, 2, 1]);
+    assert_eq!(postcard::to_allocvec(&AwaitOutcome { task: Index(5) }).unwrap(), [5]);
 
     let loopback = loopback();
     let tasks = numbers(&loopback, defaults());

@@ -59,30 +59,28 @@ enum Step {
 }
 
 impl Elections {
-    /// Submits a candidate's registration immediately. The future resolves once the cluster has accepted it.
+    /// Registers a candidate. The future resolves once the cluster has accepted the registration.
     #[track_caller]
     pub(super) fn register(
         election: Arc<Contender<Election>>,
         data: Option<Bytes>,
     ) -> impl Future<Output = Result<Self, LockError>> + Send + use<> {
-        election.lost.end_own(WeakHold::give_up_if_lost);
-        let requests = election.requests.clone();
         let location = Location::caller();
         let with_data = data.map(StandWith::from);
-        let command = with_data.clone();
-        let candidate = election.handle().in_open_session(move |_| {
-            let queued = match &command {
-                Some(command) => Either::Left(requests.enqueue_from(location, command)),
-                None => Either::Right(requests.enqueue_from(location, &Stand {})),
-            };
-            async move {
-                match queued.await {
-                    Err(Denied::Resource(error)) => Err(error),
-                    queued => Ok(queued),
-                }
-            }
-        });
         async move {
+            election.lost.end_own(WeakHold::give_up_if_lost);
+            let candidate = election.handle().in_open_session(|_| {
+                let queued = match &with_data {
+                    Some(command) => Either::Left(election.requests.enqueue_from(location, command)),
+                    None => Either::Right(election.requests.enqueue_from(location, &Stand {})),
+                };
+                async move {
+                    match queued.await {
+                        Err(Denied::Resource(error)) => Err(error),
+                        queued => Ok(queued),
+                    }
+                }
+            });
             let step = Step::Standing(election.guarded(candidate.await??.granted(), location));
             let backoff = Backoff::default();
             let pace = Pace::new(election.handle().session().now());
@@ -127,8 +125,8 @@ assert!(leadership.epoch() > first);
     /// # Errors
     /// - [`LockError::Deleted`] if the election was deleted.
     /// - [`LockError::Resource`] if retrying can't help, for example because the session ended and the client
-    ///   won't open another one. A client without session recovery also gets this error if the outcome of the
-    ///   registration is unknown.
+    ///   won't open another one, or because a lost guard has blocked the recovery for the operation timeout. A
+    ///   client without session recovery also gets this error if the outcome of the registration is unknown.
     ///
     /// After other temporary failures, such as a full queue of candidates, the call pauses and registers
     /// again.
@@ -199,8 +197,8 @@ assert!(leadership.epoch() > first);
                         let requests = self.election.requests.clone();
                         let mut backoff = self.backoff;
                         self.step = Step::Recovering(Box::pin(async move {
-                            let may_retry = requests.wait_to_recover(&denied, &mut backoff).await;
-                            if may_retry { Ok(backoff) } else { Err(denied) }
+                            requests.wait_to_recover(denied, &mut backoff).await?;
+                            Ok(backoff)
                         }));
                     }
                 },

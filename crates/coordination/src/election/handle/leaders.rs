@@ -58,7 +58,7 @@ pub(super) fn read(
 
 /// Reads the leader, retrying until the read succeeds or fails permanently.
 async fn read_with_retries(handle: Handle<Election>) -> Result<Option<LeaderWithData>, StreamEnd> {
-    handle.retry(|| read(&handle)).await.map_err(|_| StreamEnd::Ended)
+    handle.retry(|| read(&handle)).await.map_err(StreamEnd::from)
 }
 
 type Reading = Pin<Box<dyn Future<Output = Result<Option<LeaderWithData>, StreamEnd>> + Send>>;

@@ -27,9 +27,7 @@ use crate::token::Token;
 /// which serves as its fencing token. See the [module documentation](crate::election) for the guarantees and
 /// an example.
 ///
-/// Each method normally submits its request when you call it, not when you first poll the future.
-/// [`DistributedLock`](crate::DistributedLock) describes the exception. The handle is cheap to clone, and all
-/// clones refer to the same election.
+/// The handle is cheap to clone, and all clones refer to the same election.
 #[derive(Clone, Debug)]
 pub struct DistributedLeaderElection(Arc<Contender<Election>>);
 
@@ -37,8 +35,8 @@ pub struct DistributedLeaderElection(Arc<Contender<Election>>);
 impl DistributedLeaderElection {
     /// Registers this client as a candidate, behind any earlier candidates.
     ///
-    /// The client can be elected once the future completes. Call [`Elections::next`] on the result to wait
-    /// until it is.
+    /// The registration starts when you first poll the future. Call [`Elections::next`] on the result to wait
+    /// until the client is elected.
     #[doc = example!(r#"
 let mut elections = election.on_election().await?;
 let leadership = elections.next().await?; // Waits until this client is elected.

@@ -285,7 +285,7 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
             let mut backoff = Backoff::default();
             loop {
                 match server.await {
-                    GroupError::Resource(error) if handle.wait_to_retry(&error, &mut backoff).await => {}
+                    GroupError::Resource(error) => handle.wait_to_retry(error, &mut backoff).await?,
                     end => return Err(end),
                 }
                 server = Server::serve(&handle.present(), tasks.clone());

@@ -303,9 +303,9 @@ impl Driver {
         let reporting = async move {
             let mut backoff = Backoff::default();
             loop {
-                match call.await {
-                    Err(error) if handle.wait_to_retry(&error, &mut backoff).await => {}
-                    _ => return,
+                let Err(error) = call.await else { return };
+                if handle.wait_to_retry(error, &mut backoff).await.is_err() {
+                    return;
                 }
                 call = handle.command(&report);
             }

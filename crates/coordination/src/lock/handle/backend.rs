@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
+use atomix_resource::grant::{Denied, Wait};
 use atomix_resource::{
     Call, Consistency, CurrentOrLegacy, Handle, ResourceError, ResourceHandle, Session, Sharing,
 };
+use futures_util::future::Either;
 
 use super::DistributedLock;
-use crate::guard::contender::{Contender, PendingGuard};
-use crate::guard::wait_limit::WaitLimit;
+use crate::guard::contender::Contender;
+use crate::guard::inner::GuardInner;
 use crate::legacy::lock::{LockState, op};
 
 use crate::lock::operations::{Acquire, Inspect, Inspection};
@@ -30,13 +32,6 @@ impl LockBackend {
         }
     }
 
-    pub(super) fn session(&self) -> &Arc<dyn Session> {
-        match self {
-            LockBackend::Current(lock) => lock.handle().session(),
-            LockBackend::Legacy(lock) => lock.handle().session(),
-        }
-    }
-
     pub(super) fn inspect(&self) -> Call<Inspection> {
         match self {
             LockBackend::Current(lock) => lock.handle().query(&Inspect {}, Consistency::Linearizable),
@@ -44,12 +39,14 @@ impl LockBackend {
         }
     }
 
-    /// Submits a request for the lock immediately.
     #[track_caller]
-    pub(super) fn request(&self, limit: WaitLimit) -> PendingGuard {
+    pub(super) fn request(
+        &self,
+        wait: Wait,
+    ) -> impl Future<Output = Result<GuardInner, Denied>> + Send + use<> {
         match self {
-            LockBackend::Current(lock) => lock.request(&Acquire { wait: limit.wait }, limit),
-            LockBackend::Legacy(lock) => lock.request(&op::Acquire { wait: limit.wait }, limit),
+            LockBackend::Current(lock) => Either::Left(lock.request(wait, |wait| Acquire { wait })),
+            LockBackend::Legacy(lock) => Either::Right(lock.request(wait, |wait| op::Acquire { wait })),
         }
     }
 }

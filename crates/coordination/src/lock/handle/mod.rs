@@ -5,12 +5,14 @@ mod backend;
 use std::sync::Arc;
 use std::time::Duration;
 
+use atomix_resource::grant::Wait;
 use atomix_resource::{ResourceError, Session, Sharing, open};
+use futures_util::TryFutureExt as _;
 
 use self::backend::LockBackend;
 use crate::error::LockError;
 use crate::guard::LockGuard;
-use crate::guard::wait_limit::{WaitLimit, attempt};
+use crate::guard::contender::attempt;
 use crate::token::Holder;
 
 /// A handle to a distributed lock. The lock has at most one holder at a time across the whole cluster.
@@ -21,9 +23,8 @@ use crate::token::Holder;
 ///
 /// The lock is not reentrant. If your application already holds it, a second request waits like any other.
 ///
-/// Each method submits its request when you call it, not when you first poll the future, so requests are
-/// queued in the order of the calls. The exception is a request that first has to wait for session recovery
-/// or for a cluster upgrade. Such a request is submitted later, when you poll the future.
+/// As with tokio's `Mutex`, a request for the lock starts when you first poll its future, and so does its time
+/// limit.
 ///
 /// The handle is cheap to clone, and all clones refer to the same lock.
 #[derive(Clone, Debug)]
@@ -62,16 +63,16 @@ guard.unlock().await?;
     /// # Errors
     /// - [`LockError::QueueFull`] if too many requests are already waiting.
     /// - [`LockError::Deleted`] if the lock was deleted.
-    /// - [`LockError::Resource`] if the request fails, for example because the session ends while waiting.
+    /// - [`LockError::Resource`] if the request fails, for example because the client ends while waiting.
     ///
-    /// If the client was built with `wait_for_recovery()`, a request whose session ends waits for the next
-    /// session and then joins the back of the queue.
+    /// If the client recovers from a lost session, the request joins the back of the queue in the new session.
+    /// It fails with [`ResourceError::RecoveryBlocked`] if a lost guard blocks that recovery for the operation
+    /// timeout.
     ///
     /// It is safe to retry after any error. If the failed request did acquire the lock, the lock is released.
     #[track_caller]
     pub fn lock(&self) -> impl Future<Output = Result<LockGuard, LockError>> + Send + use<> {
-        let request = self.0.request(WaitLimit::FOREVER);
-        async move { Ok(LockGuard(request.await?)) }
+        self.0.request(Wait::Forever).map_ok(LockGuard).err_into()
     }
 
     /// Acquires the lock if it is free, without waiting for it. Returns `None` if the lock is held.
@@ -89,25 +90,25 @@ assert!(lock.try_lock().await?.is_none());
     /// cluster is reachable, or when the session ends.
     #[track_caller]
     pub fn try_lock(&self) -> impl Future<Output = Attempt> + Send + use<> {
-        self.request(WaitLimit::NONE)
+        attempt(self.0.request(Wait::No).map_ok(LockGuard))
     }
 
-    /// Acquires the lock, waiting at most `limit` from the time of the call. Returns `None` on timeout.
+    /// Acquires the lock, waiting at most `limit`. Returns `None` on timeout.
     ///
     /// Both the cluster and the client measure the time, so the call times out even if the cluster is
     /// unreachable. The exception is a `limit` of zero, which behaves like [`DistributedLock::try_lock`] and
     /// waits for the cluster's response.
     #[doc = example!(r#"
 let guard = lock.lock().await?;
-let waiting = lock.try_lock_for(Duration::from_secs(2));
-loopback.advance(Duration::from_secs(2));
-assert!(waiting.await?.is_none());
+let two_seconds_pass = async { loopback.advance(Duration::from_secs(2)) };
+let (second, ()) = tokio::join!(biased; lock.try_lock_for(Duration::from_secs(2)), two_seconds_pass);
+assert!(second?.is_none());
 "#)]
     /// # Errors
     /// Fails for the same reasons as [`DistributedLock::lock`].
     #[track_caller]
     pub fn try_lock_for(&self, limit: Duration) -> impl Future<Output = Attempt> + Send + use<> {
-        self.request(WaitLimit::of(limit, &**self.0.session()))
+        attempt(self.0.request(limit.into()).map_ok(LockGuard))
     }
 }
 
@@ -138,8 +139,11 @@ assert_eq!((holder.session, holder.token), (session.id(), guard.token()));
     /// The read is linearizable, but the result can be out of date by the time you use it.
     #[doc = example!(r#"
 let guard = lock.lock().await?;
-let waiting = (lock.lock(), lock.lock());
-assert_eq!(lock.queue_len().await?, 2);
+tokio::select! {
+    biased;
+    _ = lock.lock() => unreachable!("the lock is held"),
+    waiting = async { lock.queue_len().await } => assert_eq!(waiting?, 1),
+}
 "#)]
     /// # Errors
     /// Fails for the same reasons as [`DistributedLock::holder`].
@@ -170,14 +174,5 @@ impl DistributedLock {
         path: &str,
     ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
         open(session, path, &(), Sharing::Shared)
-    }
-}
-
-impl DistributedLock {
-    /// Submits a request for the lock immediately. The future resolves to `None` if `wait_limit` runs out.
-    #[track_caller]
-    fn request(&self, wait_limit: WaitLimit) -> impl Future<Output = Attempt> + Send + use<> {
-        let request = attempt(self.0.request(wait_limit));
-        async move { Ok(request.await?.map(LockGuard)) }
     }
 }

@@ -5,15 +5,17 @@ mod opening;
 use std::sync::Arc;
 use std::time::Duration;
 
+use atomix_resource::grant::{Denied, Wait};
 use atomix_resource::{Consistency, Handle, ResourceError, ResourceHandle, Session, Sharing, open};
+use futures_util::TryFutureExt as _;
 
 use self::opening::{AsIs, open_compared};
 use super::op::{Acquire, Inspect, Inspection, SetPermits};
 use super::state::Semaphore;
 use crate::error::LockError;
 use crate::guard::Permit;
-use crate::guard::contender::{Contender, PendingGuard};
-use crate::guard::wait_limit::{WaitLimit, attempt};
+use crate::guard::contender::{Contender, attempt};
+use crate::guard::inner::GuardInner;
 
 /// A bit that is set in `Contender::configuration` to mark a handle that was opened with `open_as_is`.
 ///
@@ -26,10 +28,10 @@ const AS_IS: u64 = 1 << 32;
 /// You get this handle from `atomix.semaphore(path, permits)`. See the [module
 /// documentation](crate::semaphore) for the guarantees and an example.
 ///
-/// Each method normally submits its request when you call it, not when you first poll the future.
-/// [`DistributedLock`](crate::DistributedLock) describes the exception. Dropping the future cancels a request
-/// for permits, and releases any permits that it already acquired. The handle is cheap to clone, and all
-/// clones refer to the same semaphore.
+/// A request starts when you first poll its future, and continues if the client recovers from a lost session.
+/// Dropping the future cancels the request, and releases any permits that it already acquired.
+///
+/// The handle is cheap to clone, and all clones refer to the same semaphore.
 #[derive(Clone, Debug)]
 pub struct DistributedSemaphore(Arc<Contender<Semaphore>>);
 
@@ -48,13 +50,12 @@ impl DistributedSemaphore {
     ///   lowered while the request is waiting.
     /// - [`LockError::QueueFull`] if too many requests are already waiting.
     /// - [`LockError::Deleted`] if the semaphore was deleted.
-    /// - [`LockError::Resource`] if the request fails, for example because the session ends while waiting.
+    /// - [`LockError::Resource`] if the request fails, for example because the client ends while waiting.
     ///
     /// It is safe to retry after any error. If the failed request did acquire the permits, they are released.
     #[track_caller]
     pub fn acquire(&self, permits: u32) -> impl Future<Output = Result<Permit, LockError>> + Send + use<> {
-        let request = self.request(permits, WaitLimit::FOREVER);
-        async move { Ok(Permit(request.await?)) }
+        self.request(permits, Wait::Forever).map_ok(Permit).err_into()
     }
 
     /// Acquires the given number of permits if that is possible without waiting. Returns `None` if too few
@@ -71,11 +72,10 @@ impl DistributedSemaphore {
         &self,
         permits: u32,
     ) -> impl Future<Output = Result<Option<Permit>, LockError>> + Send + use<> {
-        let request = attempt(self.request(permits, WaitLimit::NONE));
-        async move { Ok(request.await?.map(Permit)) }
+        attempt(self.request(permits, Wait::No).map_ok(Permit))
     }
 
-    /// Acquires the given number of permits, waiting at most `limit` from the time of the call. Returns
+    /// Acquires the given number of permits, waiting at most `limit`. Returns
     /// `None` on timeout.
     ///
     /// A `limit` of zero behaves like [`DistributedSemaphore::try_acquire`].
@@ -88,9 +88,7 @@ impl DistributedSemaphore {
         permits: u32,
         limit: Duration,
     ) -> impl Future<Output = Result<Option<Permit>, LockError>> + Send + use<> {
-        let wait_limit = WaitLimit::of(limit, &**self.0.handle().session());
-        let request = attempt(self.request(permits, wait_limit));
-        async move { Ok(request.await?.map(Permit)) }
+        attempt(self.request(permits, limit.into()).map_ok(Permit))
     }
 }
 
@@ -211,8 +209,12 @@ assert_eq!(downloads.available().await?, 3);
 
 impl DistributedSemaphore {
     #[track_caller]
-    fn request(&self, permits: u32, limit: WaitLimit) -> PendingGuard {
-        self.0.request(&Acquire { permits, wait: limit.wait }, limit)
+    fn request(
+        &self,
+        permits: u32,
+        wait: Wait,
+    ) -> impl Future<Output = Result<GuardInner, Denied>> + Send + use<> {
+        self.0.request(wait, move |wait| Acquire { permits, wait })
     }
 }
 

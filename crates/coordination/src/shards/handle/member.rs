@@ -147,9 +147,8 @@ impl ShardMember {
                 %error,
                 "an error interrupted this member's work on its shards"
             );
-            match unless(stop.as_mut(), self.handle.wait_to_retry(&error, &mut backoff)).await {
-                Some(true) => {}
-                Some(false) => return Err(error.into()),
+            match unless(stop.as_mut(), self.handle.wait_to_retry(error, &mut backoff)).await {
+                Some(waited) => waited?,
                 None => return Ok(()),
             }
         }

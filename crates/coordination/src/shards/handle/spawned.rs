@@ -3,6 +3,7 @@
 use std::future::pending;
 use std::panic::resume_unwind;
 
+use atomix_resource::grant::in_one_session;
 use tokio::task::JoinSet;
 use tracing::Instrument;
 
@@ -56,7 +57,7 @@ shards.member("web-1", &()).release("1.4.0").run_spawned_until(stop, async |shar
     ///   long.
     /// - [`ShardsError::Removed`] if another client removed the member.
     /// - [`ShardsError::Resource`] if the shards were deleted, the client is missing a permission, or the
-    ///   session ended and the client doesn't recover.
+    ///   session ended and the client doesn't recover or is blocked by a lost guard.
     pub async fn run_spawned_until<H, F>(
         self,
         stop: impl Future<Output = Departure>,
@@ -72,7 +73,7 @@ shards.member("web-1", &()).release("1.4.0").run_spawned_until(stop, async |shar
                 let guard = shard.clone();
                 let _kept = guard.keep();
                 let call = async move { handler(shard).await };
-                if drops_handlers { guard.run(call).await? } else { call.await }
+                if drops_handlers { guard.run(call).await? } else { in_one_session(call).await }
             })
         };
         self.run_until(stop, spawning).await

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use atomix_resource::grant::{Denied, Hold, Requests};
+use atomix_resource::grant::{Denied, Hold, Requests, in_one_session};
 use atomix_resource::{Backoff, Index, ResourceError, Sequence, is_shortage};
 use tokio::sync::watch;
 
@@ -96,9 +96,9 @@ impl Tenure {
             match self.requests.request_from(self.location, &claim, None).await {
                 Ok(granted) => return Ok(Some(granted)),
                 Err(Denied::Refused(_)) => return Ok(None),
-                Err(Denied::Resource(error))
-                    if self.requests.handle().wait_to_retry(&error, &mut backoff).await => {}
-                Err(Denied::Resource(error)) => return Err(error),
+                Err(Denied::Resource(error)) => {
+                    self.requests.handle().wait_to_retry(error, &mut backoff).await?
+                }
             }
         }
     }
@@ -165,7 +165,7 @@ impl Tenure {
                 held.end_guards();
                 pending::<()>().await;
             };
-            return unless(end_guards, call).await;
+            return unless(end_guards, in_one_session(call)).await;
         };
         let session = held.hold.session();
         let overdue = async {

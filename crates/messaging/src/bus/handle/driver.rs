@@ -1,7 +1,7 @@
 //! The background task of an open bus. The driver feeds frames, instructions and timeouts to `Core`, and
 //! carries out the actions that `Core` returns.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
@@ -35,8 +35,9 @@ pub(super) enum Instruction {
     /// Send a request with the timeout `within`. The driver stores the request's number in `number`, so that
     /// a later `Detach` or `Abandon` can refer to it.
     Ask { name: Arc<str>, message: Bytes, within: Duration, number: Arc<AtomicU64>, asking: PendingRequest },
-    /// Make a request one-way, because the application dropped its future without polling it.
-    Detach(Arc<AtomicU64>),
+    /// Make a request one-way, because the application dropped its future without polling it. The channel
+    /// has the request's result if it has already finished.
+    Detach(Arc<AtomicU64>, oneshot::Receiver<Result<Bytes, BusError>>),
     /// Abandon a request, because the application stopped waiting for it.
     Abandon(Arc<AtomicU64>),
     /// Report the outcome of an incoming request to its caller.
@@ -71,6 +72,10 @@ pub(super) struct Driver {
     /// The registrations that were last passed to the core.
     pub(super) places: OrdMap<PlaceId, Place>,
     pub(super) answers: BTreeMap<u64, PendingRequest>,
+    /// The unfinished requests that are one-way.
+    pub(super) one_way: BTreeSet<u64>,
+    /// The number of one-way requests that weren't delivered.
+    pub(super) lost: u64,
     /// The time when we wake all consumers if some requests still haven't been picked up.
     pub(super) pickup_deadline: Option<Duration>,
     /// Whether the client has lost its permission to use the bus.
@@ -104,8 +109,10 @@ impl Driver {
             if let Some(delay) = &delay {
                 delay.ask_for(self.core.time_to_send(self.begin.elapsed()));
             }
-            self.close(!is_forbidden).await;
-            drop(delay);
+            let lost = self.close(!is_forbidden).await;
+            if let Some(delay) = delay {
+                delay.report_lost(lost);
+            }
         }
     }
 
@@ -176,16 +183,20 @@ impl Driver {
         self.consumers.with(Inbox::end);
     }
 
-    async fn close(mut self, delivers: bool) {
+    /// Returns the number of one-way requests that the bus lost since it was opened.
+    async fn close(mut self, delivers: bool) -> u64 {
         if delivers {
             // Free the address, which the application may want to open again.
             self.links.stop_listening();
             self.deliver_one_way().await;
+            self.core.flush_one_way(self.begin.elapsed());
+            self.deliver_one_way().await;
             self.links.extend_linger(self.core.time_to_send(self.begin.elapsed()));
         }
-        self.core.end_all(self.begin.elapsed());
+        let unanswered = self.core.end_all(self.begin.elapsed());
         self.process_outputs();
-        self.links.close_all().await;
+        let unconfirmed = self.links.close_all().await;
+        self.lost + unanswered.iter().filter(|link| unconfirmed.contains(link)).count() as u64
     }
 
     async fn deliver_one_way(&mut self) {
@@ -240,8 +251,13 @@ impl Driver {
                 number.store(asked, Ordering::Relaxed);
                 self.answers.insert(asked, asking);
             }
-            Event::Instruction(Instruction::Detach(number)) => {
-                self.core.detach(number.load(Ordering::Relaxed))
+            Event::Instruction(Instruction::Detach(number, mut answer)) => {
+                let number = number.load(Ordering::Relaxed);
+                self.core.detach(number);
+                match answer.try_recv() {
+                    Ok(result) => self.count_if_lost(&result),
+                    Err(_) => _ = self.one_way.insert(number),
+                }
             }
             Event::Instruction(Instruction::Abandon(number)) => {
                 self.core.abandon(now, number.load(Ordering::Relaxed))
@@ -250,6 +266,10 @@ impl Driver {
             Event::Instruction(Instruction::Answer(asker, end)) => self.core.answer(now, asker, end),
             Event::Instruction(Instruction::Close) => self.is_denied = true,
         }
+    }
+
+    fn count_if_lost(&mut self, one_way: &Result<Bytes, BusError>) {
+        self.lost += u64::from(one_way.as_ref().is_err_and(BusError::is_not_done));
     }
 
     fn process_outputs(&mut self) {
@@ -263,6 +283,9 @@ impl Driver {
                 }
                 Output::Notify(notice) => self.consumers.with(|inbox| inbox.notice(notice)),
                 Output::Ended(number, result) => {
+                    if self.one_way.remove(&number) {
+                        self.count_if_lost(&result);
+                    }
                     if let Some(asking) = self.answers.remove(&number) {
                         asking.end(result);
                     }

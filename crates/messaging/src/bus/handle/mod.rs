@@ -18,7 +18,7 @@ pub(super) mod producer;
 #[cfg(test)]
 mod second_occurrence;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
@@ -219,6 +219,8 @@ impl DistributedMessageBus {
             begin: Instant::now(),
             places: OrdMap::new(),
             answers: BTreeMap::new(),
+            one_way: BTreeSet::new(),
+            lost: 0,
             pickup_deadline: None,
             is_denied: false,
         };

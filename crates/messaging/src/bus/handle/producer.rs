@@ -1,5 +1,6 @@
 //! The sending side of a bus: producers and the futures that wait for their responses.
 
+use std::mem;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -99,12 +100,7 @@ impl Producer {
             asking: PendingRequest { reservation, answer },
         };
         opened.instructions.send(instruction).map_err(|_| BusError::NotOpen)?;
-        Ok(Answer {
-            receiver,
-            instructions: opened.instructions.downgrade(),
-            number,
-            when_dropped: Some(Instruction::Detach),
-        })
+        Ok(Answer { receiver, instructions: opened.instructions.downgrade(), number, stage: Stage::Unpolled })
     }
 }
 
@@ -138,27 +134,39 @@ struct Answer {
     /// A weak sender, so that a pending request doesn't keep the bus open.
     instructions: mpsc::WeakUnboundedSender<Instruction>,
     number: Arc<AtomicU64>,
-    when_dropped: Option<fn(Arc<AtomicU64>) -> Instruction>,
+    stage: Stage,
+}
+
+enum Stage {
+    Unpolled,
+    Awaited,
+    Finished,
 }
 
 impl Future for Answer {
     type Output = Result<Bytes, BusError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.when_dropped = Some(Instruction::Abandon);
+        self.stage = Stage::Awaited;
         let answer = ready!(Pin::new(&mut self.receiver).poll(cx));
-        self.when_dropped = None;
+        self.stage = Stage::Finished;
         Poll::Ready(answer.unwrap_or(Err(BusError::Disconnected)))
     }
 }
 
 impl Drop for Answer {
     fn drop(&mut self) {
-        if let Some(instruction) = self.when_dropped
-            && let Some(instructions) = self.instructions.upgrade()
-        {
+        let instruction = match self.stage {
+            Stage::Unpolled => Instruction::Detach(
+                self.number.clone(),
+                mem::replace(&mut self.receiver, oneshot::channel().1),
+            ),
+            Stage::Awaited => Instruction::Abandon(self.number.clone()),
+            Stage::Finished => return,
+        };
+        if let Some(instructions) = self.instructions.upgrade() {
             // If the bus is closed, the request has already finished.
-            let _ = instructions.send(instruction(self.number.clone()));
+            let _ = instructions.send(instruction);
         }
     }
 }

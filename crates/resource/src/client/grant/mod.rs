@@ -11,3 +11,4 @@ pub(crate) mod requests;
 mod revocations;
 pub(crate) mod running;
 mod waiters;
+pub(crate) mod waits;

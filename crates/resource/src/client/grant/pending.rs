@@ -19,7 +19,7 @@ use crate::wire::grant::Wait;
 /// A future that resolves when a request for a lock, permit or other grant is granted or denied.
 ///
 /// Dropping the future cancels the request. If the request was already granted, the grant is released.
-#[must_use = "the request was already submitted, but you must await this future to get the grant"]
+#[must_use = "you must await this future to get the grant"]
 pub struct Pending<G>(pub(super) Pin<Box<dyn Future<Output = GrantResult<G>> + Send>>);
 
 /// The result of a request: the hold on the grant, and the data that the resource returned with it.

@@ -18,6 +18,7 @@ use crate::client::handle::{Handle, is_between_sessions};
 use crate::client::per_session::PerSession;
 use crate::client::retry::Backoff;
 use crate::client::waiting::{before, sleep_until};
+use crate::encoding::EncodingError;
 use crate::error::ResourceError;
 use crate::state::operation::{Apply, Operation};
 use crate::state::resource::{CodecOf, Resource, is_user_defined};
@@ -75,9 +76,9 @@ impl Denied {
 ///
 /// The typed handles of the resource share one `Requests` value.
 ///
-/// The methods that submit a request do so when you call them. The exception is a request that first has to
-/// wait for session recovery or for a cluster upgrade. Such a request is submitted later, when you poll the
-/// future.
+/// [`request`](Requests::request) and [`wait`](Requests::wait) start when you first poll their futures. The
+/// other methods submit their request when you call them, unless it first has to wait for session recovery or
+/// for a cluster upgrade.
 pub struct Requests<S: Granting> {
     handle: Handle<S>,
     present: PerSession<InSession<S>>,
@@ -157,63 +158,93 @@ impl<S: Granting> Requests<S> {
     /// However, if the client doesn't use session recovery, this method returns `false` for an unknown
     /// outcome.
     pub async fn recover_from(&self, denied: &Denied) -> bool {
-        self.wait_to_recover(denied, &mut Backoff::default()).await
+        self.wait_to_recover(denied.clone(), &mut Backoff::default()).await.is_ok()
     }
 
-    /// Waits until a denied request can be retried, and returns `false` if it shouldn't be.
+    /// Behaves like [`Requests::recover_from`], but uses `backoff` so that the pause grows with each call.
     ///
-    /// This method behaves like [`Requests::recover_from`], but uses `backoff` so that the pause grows with
-    /// each call.
+    /// # Errors
+    /// Returns the error to report if the request shouldn't be retried.
     #[doc(hidden)]
-    pub async fn wait_to_recover(&self, denied: &Denied, backoff: &mut Backoff) -> bool {
+    pub async fn wait_to_recover(&self, denied: Denied, backoff: &mut Backoff) -> Result<(), Denied> {
         // If the client has no session recovery, an unknown outcome is how the application learns about an
         // outage. Report the error instead of retrying.
         let ends_with_outage = denied.is_unknown() && self.handle.session().client().is_none();
-        !ends_with_outage && self.wait_to_retry(denied, backoff).await
+        if ends_with_outage { Err(denied) } else { self.wait_to_retry(denied, backoff).await }
     }
 
-    /// Waits until a denied request can be retried, and returns `false` if retrying can't help.
+    /// Behaves like [`Handle::wait_to_retry`], but also treats a full request queue as a temporary error.
     ///
-    /// This method behaves like [`Handle::wait_to_retry`], but also treats a full request queue as a
-    /// temporary error.
+    /// # Errors
+    /// Returns the error to report if retrying can't help.
     #[doc(hidden)]
-    pub async fn wait_to_retry(&self, denied: &Denied, backoff: &mut Backoff) -> bool {
+    pub async fn wait_to_retry(&self, denied: Denied, backoff: &mut Backoff) -> Result<(), Denied> {
         match denied {
-            Denied::Resource(error) => self.handle.wait_to_retry(error, backoff).await,
+            Denied::Resource(error) => Ok(self.handle.wait_to_retry(error, backoff).await?),
             Denied::Refused(Refusal::QueueFull) => {
                 backoff.pause(&**self.handle.session()).await;
-                true
+                Ok(())
             }
-            Denied::Refused(_) => false,
+            Denied::Refused(_) => Err(denied),
         }
     }
 
-    /// Immediately submits a command that requests a grant, and returns a future that waits for the grant.
+    /// Returns a future that requests a grant with `command`, and waits for it.
+    ///
+    /// The request is submitted when you first poll the future. If the client recovers from a lost session,
+    /// the request is repeated in the new one. Dropping the future cancels the request, or releases the grant
+    /// if it was already issued.
     ///
     /// If you pass a `deadline`, the request times out at that time, even if the cluster is unreachable.
-    /// Dropping the future cancels the request, or releases the grant if it was already issued.
-    ///
-    /// The future returns a grant only once the client knows that its session is valid. Without a `deadline`,
-    /// it can therefore wait for a whole outage, even if the resource granted the request immediately.
+    /// Without one, it can wait for a whole outage, even if the resource granted the request immediately,
+    /// because the future returns a grant only once the client knows that its session is valid.
     ///
     /// # Errors
     /// - Returns [`Denied::Refused`] if the resource rejects the request, for example because its queue is
     ///   full.
-    /// - Returns [`Denied::Resource`] if the request fails, for example because the session ends.
+    /// - Returns [`Denied::Resource`] if the request fails, for example because the client ends.
     #[track_caller]
     pub fn request<O>(self: &Arc<Self>, command: &O, deadline: Option<LocalTime>) -> Pending<S::Grant>
     where
         S: Apply<O>,
         O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
     {
-        self.request_from(Location::caller(), command, deadline)
+        let location = Location::caller();
+        let attempt =
+            move |requests: &Arc<Self>, command: &O| requests.request_from(location, command, deadline);
+        Pending(Box::pin(self.when_polled(command, deadline, attempt)))
     }
 
-    /// Requests a lock, permit or other grant. The request is attributed to `location`, which is the source
-    /// location of an earlier call by the application.
+    /// Returns a future that passes a copy of `command` to `attempt` when it is first polled, and again in
+    /// each new session.
+    fn when_polled<O, T, F, A>(
+        self: &Arc<Self>,
+        command: &O,
+        deadline: Option<LocalTime>,
+        attempt: A,
+    ) -> impl Future<Output = Result<T, Denied>> + Send + use<S, O, T, F, A>
+    where
+        O: Operation,
+        T: Send,
+        F: Future<Output = Result<T, Denied>> + Send,
+        A: Fn(&Arc<Self>, &O) -> F + Send + Sync,
+    {
+        let requests = self.clone();
+        let encoded = CodecOf::<S>::encode_request(&[], command, usize::MAX);
+        async move {
+            let encoded = encoded.map_err(EncodingError::of_operation)?;
+            let attempt = || {
+                let request = CodecOf::<S>::decode(&encoded).map(|command| attempt(&requests, &command));
+                async move { request.map_err(EncodingError::of_operation)?.await }
+            };
+            requests.keep_waiting_until(deadline, attempt).await
+        }
+    }
+
+    /// Immediately submits a request for a lock, permit or other grant. The request is attributed to
+    /// `location`, which is the source location of an earlier call by the application.
     ///
-    /// The library uses this method instead of [`Requests::request`] when it makes the request after that
-    /// call has returned.
+    /// Unless calls wait for recovery, the request ends with the current session.
     ///
     /// # Errors
     /// Fails for the same reasons as [`Requests::request`].
@@ -348,13 +379,19 @@ impl<S: Granting> Requests<S> {
         S: Apply<O>,
         O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
     {
-        self.submit_and_wait(command, deadline, Repetition::AsWrite)
+        let attempt = move |requests: &Self, command: &O| {
+            let (request, reply) = requests.submit(command, Location::caller());
+            request.pass(reply, deadline)
+        };
+        // Box the future, because it is large and applications often join several of them.
+        Box::pin(self.across_sessions(command, deadline, Repetition::AsWrite, attempt))
     }
 
-    /// Immediately submits a command whose only purpose is to wait, for example for a latch to reach zero.
+    /// Returns a future that submits a command whose only purpose is to wait, for example for a latch to
+    /// reach zero.
     ///
-    /// This method behaves like [`Requests::pass`], except when the session ends. If the client is configured
-    /// to make calls wait for session recovery, the wait continues in the next session.
+    /// This method behaves like [`Requests::pass`], except that the wait starts when you first poll the
+    /// future, and continues in the next session if the client recovers.
     ///
     /// # Errors
     /// Fails for the same reasons as [`Requests::request`].
@@ -367,25 +404,7 @@ impl<S: Granting> Requests<S> {
         S: Apply<O>,
         O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
     {
-        self.submit_and_wait(command, deadline, Repetition::Always)
-    }
-
-    fn submit_and_wait<O>(
-        self: &Arc<Self>,
-        command: &O,
-        deadline: Option<LocalTime>,
-        repetition: Repetition,
-    ) -> impl Future<Output = Result<(Index, S::Grant), Denied>> + Send + use<S, O>
-    where
-        S: Apply<O>,
-        O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
-    {
-        let attempt = move |requests: &Self, command: &O| {
-            let (request, reply) = requests.submit(command, Location::caller());
-            request.pass(reply, deadline)
-        };
-        // Box the future, because it is large and applications often join several of them.
-        Box::pin(self.across_sessions(command, deadline, repetition, attempt))
+        self.when_polled(command, deadline, move |requests, command| requests.pass(command, deadline))
     }
 
     /// Immediately submits a request for a lock, permit or other grant. The returned future resolves as soon

@@ -238,8 +238,10 @@ impl<R: Resource> Handle<R> {
     /// Waits until the resource is open in a live session.
     ///
     /// Returns `true` once it is, or `false` if the session has ended and the client won't open another one.
+    /// Unless the client's calls wait for recovery, the result is also `false` once a lost guard has blocked
+    /// the recovery for the operation timeout.
     pub async fn recovered(&self) -> bool {
-        self.untyped.recovered().await
+        self.until_recovered().await.is_ok()
     }
 
     /// Prevents the client from opening a new session until the returned guard is dropped.

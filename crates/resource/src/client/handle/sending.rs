@@ -130,6 +130,11 @@ impl<R: Resource> Handle<R> {
         self.untyped.client.as_ref().is_some_and(|client| client.holds_guards())
     }
 
+    /// Returns the client if this handle continues in the client's later sessions.
+    pub(crate) fn recovering_client(&self) -> Option<&Arc<RecoveringSession>> {
+        self.untyped.recovering_client()
+    }
+
     /// Returns the recovering client if this handle's calls wait for session recovery.
     pub(crate) fn waiting_client(&self) -> Option<&Arc<RecoveringSession>> {
         self.untyped.waiting_client()

@@ -147,19 +147,14 @@ impl UntypedHandle {
         UntypedHandle { has_foreign_guard, ..self }
     }
 
-    pub(super) async fn recovered(&self) -> bool {
-        let is_open = || !self.instance_ref.current().session.state().is_final();
-        match (&self.client, &self.instance_ref) {
-            (Some(client), InstanceRef::Recovering(_)) => client.recovered(is_open).await,
-            _ => is_open(),
-        }
+    /// Returns the client if this handle continues in the client's later sessions.
+    pub(super) fn recovering_client(&self) -> Option<&Arc<RecoveringSession>> {
+        self.client.as_ref().filter(|_| matches!(self.instance_ref, InstanceRef::Recovering(_)))
     }
 
     /// Returns the recovering client if this handle's calls wait for session recovery.
     pub(super) fn waiting_client(&self) -> Option<&Arc<RecoveringSession>> {
-        self.client.as_ref().filter(|client| {
-            client.lets_calls_wait() && matches!(self.instance_ref, InstanceRef::Recovering(_))
-        })
+        self.recovering_client().filter(|client| client.lets_calls_wait())
     }
 
     pub(super) fn place(&self) -> ResourceInSession {

@@ -16,6 +16,7 @@ mod queue;
 mod resubscribing;
 
 use atomix_protocol::{Effect, HasEffect};
+use atomix_session::NotDone;
 #[doc(no_inline)]
 pub use futures_core::Stream;
 use thiserror::Error;
@@ -41,6 +42,10 @@ pub enum StreamEnd {
     /// has not ended, and no event was lost.
     #[error("`join` could not wait for the stream; in async code, use `.await`")]
     Interrupted,
+    /// The stream stopped waiting for the client's next session, because the application kept a lost guard
+    /// for the whole operation timeout.
+    #[error("the stream has ended because the application kept a lost guard: {}", NotDone::SessionEnded)]
+    RecoveryBlocked,
 }
 
 impl StreamEnd {
@@ -62,6 +67,7 @@ impl From<ResourceError> for StreamEnd {
         match error {
             ResourceError::Lagged => StreamEnd::Lagged,
             ResourceError::Unknown(_) => StreamEnd::Interrupted,
+            ResourceError::RecoveryBlocked(_) => StreamEnd::RecoveryBlocked,
             _ => StreamEnd::Ended,
         }
     }

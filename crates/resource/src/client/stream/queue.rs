@@ -155,7 +155,12 @@ impl<T> Feed<T> {
 
     /// Ends the stream. The receiver still gets the events that are already queued.
     pub fn end(&mut self) {
-        self.change(|queue| queue.end = queue.end.or(Some(StreamEnd::Ended)));
+        self.end_with(StreamEnd::Ended);
+    }
+
+    /// Ends the stream with the given error, unless it has already ended.
+    pub(crate) fn end_with(&mut self, end: StreamEnd) {
+        self.change(|queue| queue.end = queue.end.or(Some(end)));
     }
 
     /// Returns `true` if the stream has ended with [`StreamEnd::Lagged`].

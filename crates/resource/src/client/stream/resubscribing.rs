@@ -54,8 +54,8 @@ pub enum Interruption {
 /// missed, the stream returns [`StreamItem::Gap`]. It subscribes again only while you are waiting for the
 /// next item.
 ///
-/// The stream ends only if the resource is deleted or stopped, the client ends, or the servers reject the
-/// subscription.
+/// The stream ends only if the resource is deleted or stopped, the client ends, the servers reject the
+/// subscription, or a lost guard [blocks the client's recovery](ResourceError::RecoveryBlocked).
 ///
 /// This type implements [`Stream`], and yields the error that ended the stream as its last item.
 #[must_use = "dropping the stream cancels the subscription"]
@@ -180,13 +180,13 @@ where
     F: Future<Output = Result<S, ResourceError>>,
     E: From<ResourceError>,
 {
-    let ended = || handle.pinned().session_ended().into();
-    if !handle.recovered().await {
-        return Err(ended());
-    }
-    match handle.retry(|| subscribe(handle.present())).await {
+    let subscribing = async {
+        handle.until_recovered().await?;
+        handle.retry(|| subscribe(handle.present())).await
+    };
+    match subscribing.await {
         Ok(stream) => Ok((stream, subscribe)),
-        Err(error) if is_retryable(&error) => Err(ended()),
+        Err(error) if is_retryable(&error) => Err(handle.pinned().session_ended().into()),
         Err(error) => Err(error.into()),
     }
 }

@@ -10,6 +10,7 @@ use std::vec;
 use atomix_protocol::limits;
 use atomix_session::Task;
 use futures_core::Stream;
+use futures_util::FutureExt as _;
 
 use super::copy::Batch;
 use super::{Content, View, ViewChange};
@@ -44,6 +45,9 @@ impl<R: Content> ViewChanges<R> {
     pub(super) fn new(view: View<R>) -> Self {
         let (feed, batches) = stream(limits::STREAM_EVENTS);
         let number = view.updater.copy().add_feed(feed);
+        if view.updater.handle.recovery_blocked().now_or_never().is_some() {
+            view.updater.copy().end_feeds(StreamEnd::RecoveryBlocked);
+        }
         ViewChanges {
             view,
             number,
@@ -61,6 +65,7 @@ impl<R: Content> ViewChanges<R> {
     /// # Errors
     /// - Returns [`StreamEnd::Lagged`] if changes were dropped because the application read them too slowly.
     /// - Returns [`StreamEnd::Ended`] if the view has [ended](View::end).
+    /// - Returns [`StreamEnd::RecoveryBlocked`] if a lost guard keeps the client from recovering.
     pub async fn next(&mut self) -> Result<ViewChange<R::Key, R::Value>, StreamEnd> {
         poll_fn(|cx| self.poll_next(cx)).await
     }

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use super::{Content, Fact, ViewChange};
 use crate::client::handle::Handle;
-use crate::client::stream::Feed;
+use crate::client::stream::{Feed, StreamEnd};
 use crate::error::ResourceError;
 use crate::state::resource::Resource;
 
@@ -92,6 +92,10 @@ impl<R: Content> LocalCopy<R> {
             self.feeds.insert(self.last, feed);
         }
         self.last
+    }
+
+    pub(super) fn end_feeds(&mut self, end: StreamEnd) {
+        std::mem::take(&mut self.feeds).into_values().for_each(|mut feed| feed.end_with(end));
     }
 
     pub(super) fn remove_feed(&mut self, number: u64) {

@@ -18,6 +18,7 @@ use self::copy::Freshness;
 use self::updater::Updater;
 use super::handle::Handle;
 use super::stream::StreamEnd;
+use super::waiting::before;
 use crate::error::ResourceError;
 use crate::state::operation::{Answer, Apply, Operation};
 use crate::state::resource::Resource;
@@ -183,8 +184,12 @@ impl<R: Content> View<R> {
     ///
     /// # Errors
     /// Returns [`StreamEnd::Ended`] if the view has [ended](View::end) and this clone has seen all changes.
+    /// Returns [`StreamEnd::RecoveryBlocked`] while a lost guard has blocked the client's recovery for longer
+    /// than the operation timeout.
     pub async fn changed(&self) -> Result<(), StreamEnd> {
-        let version = self.updater.version_after(self.seen.load(Ordering::Relaxed)).await?;
+        let changed = self.updater.version_after(self.seen.load(Ordering::Relaxed));
+        let version = before(changed, self.updater.handle.recovery_blocked()).await;
+        let version = version.ok_or(StreamEnd::RecoveryBlocked)??;
         self.seen.fetch_max(version, Ordering::Relaxed);
         Ok(())
     }

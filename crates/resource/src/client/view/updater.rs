@@ -14,7 +14,7 @@ use super::Content;
 use super::copy::{Freshness, LocalCopy, Sink, Status, locked};
 use crate::client::handle::Handle;
 use crate::client::per_session::keep_trying;
-use crate::client::retry::Backoff;
+use crate::client::retry::{Backoff, Patience};
 use crate::client::stream::StreamEnd;
 use crate::client::value_watch::Watch;
 use crate::error::ResourceError;
@@ -100,7 +100,7 @@ impl<R: Content> Updater<R> {
     async fn catch_up(&self, takes_lock: bool) {
         self.report_blocked_recovery().await;
         let mut backoff = Backoff::default();
-        while self.handle.recovered().await {
+        while self.has_session().await {
             let read_lock = if takes_lock { Some(self.read_lock.lock().await) } else { None };
             if self.attempt().await {
                 return;
@@ -109,6 +109,15 @@ impl<R: Content> Updater<R> {
             backoff.pause(&**self.handle.session()).await;
         }
         self.copy().end(CLIENT_ENDED);
+    }
+
+    /// Waits for a live session, and returns `false` if there won't be one. A lost guard that blocks the
+    /// recovery ends the view's streams, but the view itself catches up once the guard is dropped.
+    async fn has_session(&self) -> bool {
+        if let Err(ResourceError::RecoveryBlocked(_)) = self.handle.until_recovered().await {
+            self.copy().end_feeds(StreamEnd::RecoveryBlocked);
+        }
+        self.handle.next_session(Patience::Unlimited).await.is_ok()
     }
 
     /// Waits for the next session, and reports a change if a lost guard delays it for too long. The task that

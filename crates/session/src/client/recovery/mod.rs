@@ -113,6 +113,8 @@ pub struct RecoveringSession {
     guards: Arc<Guards>,
     /// Whether guards have blocked recovery for so long that calls should fail instead of waiting.
     is_overdue: AtomicBool,
+    /// Whether guards have blocked recovery for so long that even workers, streams and waits should fail.
+    is_stalled: AtomicBool,
     calls: Calls,
     /// Whether the client may still open new sessions. The channel also signals each step of a recovery, by
     /// notifying its receivers without changing the value.
@@ -139,6 +141,7 @@ impl RecoveringSession {
             policy,
             guards: Arc::default(),
             is_overdue: AtomicBool::new(false),
+            is_stalled: AtomicBool::new(false),
             calls: Calls::default(),
             goes_on: watch::Sender::new(true),
             locals: Locals::default(),
@@ -258,6 +261,7 @@ impl RecoveringSession {
     pub fn set_held_up(&self, is_held_up: bool) {
         self.guards.set_blocking_recovery(is_held_up);
         self.is_overdue.store(false, Ordering::Release);
+        self.is_stalled.store(false, Ordering::Release);
     }
 
     /// Records that guards have blocked recovery for too long, so that calls fail instead of waiting.
@@ -267,6 +271,21 @@ impl RecoveringSession {
         self.is_overdue.store(true, Ordering::Release);
         self.refuse_calls();
         self.wake();
+    }
+
+    /// Records that guards have blocked recovery for the operation timeout, so that the application probably
+    /// won't drop them unless one of its workers, streams or waits fails.
+    #[doc(hidden)]
+    pub fn set_stalled(&self) {
+        self.is_stalled.store(true, Ordering::Release);
+        self.wake();
+    }
+
+    /// Describes the guards that have [stalled](RecoveringSession::set_stalled) recovery, if there are any.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stalled_by(&self) -> Option<String> {
+        self.is_stalled.load(Ordering::Acquire).then(|| self.guard_names())?
     }
 
     fn refuse_calls(&self) {

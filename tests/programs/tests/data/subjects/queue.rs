@@ -3,6 +3,7 @@
 
 use atomix::collections::queue::{QueueChange, QueueStream};
 use atomix::{Atomix, DistributedQueue, LockGuard};
+use atomix_testkit::loopback::started;
 
 use crate::data::item::Item;
 use crate::data::linearizability::{ALL_KEYS, Change, Client, Pending, Subject, Table};
@@ -25,7 +26,8 @@ impl Subject for Queue {
 
     fn write<'a>(&self, client: &'a Client<'_>) -> Pending<'a> {
         if client.program.one_in(2) {
-            let pop = client.write("pop", self.pop(), |table| table.set(*table.keys(..).first()?, None));
+            let pop =
+                client.write("pop", started(self.pop()), |table| table.set(*table.keys(..).first()?, None));
             return Box::pin(async { pop.await.map(drop) });
         }
         let item = client.item(0, 200);

@@ -224,7 +224,7 @@ fn errors_name_the_line_that_took_a_kept_guard() {
             let kept: [(Box<dyn Send>, _); 3] =
                 [(Box::new(guard), first), (Box::new(permit), second), (Box::new(leadership), third)];
             for (_guard, line) in kept {
-                let refused = lock.lock().await.expect_err("a guard is kept").to_string();
+                let refused = lock.try_lock().await.expect_err("a guard is kept").to_string();
                 assert!(refused.contains(&format!("kept_guards.rs:{line}")), "{refused}");
             }
             counted.set(2);

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use atomix::{Delivery, MapChange, QueueSettings, Transaction, TransactionError, Ttl, Version};
 use atomix_sim::Result;
+use atomix_testkit::loopback::started;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -250,7 +251,7 @@ async fn a_permit_counts_only_while_it_is_held_itself() -> Result {
     let semaphore = atomix.semaphore("/semaphore", 2).await?;
     // One entry grants both permits, so they have the same token.
     let all = semaphore.acquire(2).await?;
-    let (first, second) = (semaphore.acquire(1), semaphore.acquire(1));
+    let (first, second) = (started(semaphore.acquire(1)), started(semaphore.acquire(1)));
     drop(all);
     let (first, second) = (first.await?, second.await?);
     let [with_first, with_second] = [&first, &second].map(|permit| {

@@ -4,6 +4,7 @@
 use atomix::transaction::MOST_PARTS;
 use atomix::{QueueSettings, Transaction};
 use atomix_sim::Result;
+use atomix_testkit::loopback::started;
 
 use super::refusal;
 
@@ -81,7 +82,7 @@ async fn events_that_would_end_a_session_refuse_the_transaction() -> Result {
     }
     let _changes = worker.map::<u8, String>("/map").await?.watch().await?;
     let waiting = worker.task_queue::<String>("/tasks", QueueSettings::default()).await?;
-    let taken = waiting.take();
+    let taken = started(waiting.take());
     waiting.counts().await?;
 
     let txn = Transaction::new();

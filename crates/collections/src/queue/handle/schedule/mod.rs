@@ -327,7 +327,8 @@ pub(super) async fn run(
             Ok(Err(rejected)) => return Err(rejected.into()),
             // Retrying is safe even if the effect is unknown, because the queue adds only one task for each
             // tick.
-            Err(error) if handle.wait_to_retry(&error, &mut backoff).await => {
+            Err(error) => {
+                handle.wait_to_retry(error.clone(), &mut backoff).await?;
                 tracing::warn!(
                     queue = handle.path(),
                     schedule = name,
@@ -335,7 +336,6 @@ pub(super) async fn run(
                     "couldn't submit a scheduled task; retrying"
                 );
             }
-            Err(error) => return Err(error.into()),
         }
         record = read(queue, name).await?.unwrap_or(record);
     }
@@ -373,9 +373,7 @@ async fn wait(
         let Step::Wait(tick) = schedule.plan(record, now) else { return Ok(()) };
         let left = tick.map_or(MAX_SLEEP, |tick| Duration::from_millis(tick - now));
         sleep(&**queue.handle().session(), left.min(MAX_SLEEP)).await;
-        if !queue.handle().recovered().await {
-            return Err(queue.handle().session_ended().into());
-        }
+        queue.handle().until_recovered().await?;
         if schedule.is_covered_ahead(record, now) {
             return Ok(());
         }

@@ -1,21 +1,20 @@
 //! The methods that submit a task and wait for its outcome.
 
 use std::borrow::Borrow;
+use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_resource::grant::{Denied, Refusal};
+use atomix_resource::grant::{Denied, Requests, Wait};
 use atomix_resource::{Consistency, Handle, Index, ResourceError};
-use futures_util::future::Either;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{DistributedTaskQueue, FullTask, TaskOptions};
 use crate::queue::error::QueueError;
-use crate::queue::handle::encoded;
 use crate::queue::handle::traces::Submission;
 use crate::queue::handle::worker::rejections::noted;
 use crate::queue::handle::worker::room::with_room;
-use crate::queue::op::{AddTracked, Given, Outcome, Submit, Submitted, Track, Tracking};
+use crate::queue::op::{AddTracked, AwaitOutcome, Given, Outcome, Submitted, Track, Tracking};
 use crate::queue::state::Queue;
 
 /// The first delay between two reads of an outcome. The delay then grows, so that a short task is noticed
@@ -27,16 +26,14 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Submits a task, waits until it is complete, dead or removed, and returns that outcome.
     ///
-    /// If you drop the future, the task remains in the queue. If a [trace hook](crate::queue::set_trace_hooks)
-    /// adds headers to the task, this method waits in the same way as
-    /// [`submit_and_wait_with`](Self::submit_and_wait_with).
+    /// The task is submitted when you call this method, and remains in the queue if you drop the future. If
+    /// the client recovers from a lost session, the wait continues. For that purpose, the queue keeps the
+    /// outcome for ten to twenty minutes.
     ///
     /// # Errors
-    /// This method fails in the same cases as [`DistributedTaskQueue::submit`]. In addition, it returns an
-    /// error whose `is_unknown()` is true in these cases:
-    ///
-    /// - The session ended during the wait. The task remains in the queue.
-    /// - The queue was deleted during the wait. A worker may already have run the task.
+    /// This method fails in the same cases as [`DistributedTaskQueue::submit`]. If the task was submitted but
+    /// its outcome can't be read, for example because the queue was deleted, the error's `is_unknown()` is
+    /// true.
     pub fn submit_and_wait<Q>(
         &self,
         task: &Q,
@@ -45,44 +42,15 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        let submission = Submission::start(self.handle());
-        // `Submit` can't carry headers.
-        if submission.has_headers() {
-            return Either::Left(Box::pin(
-                self.add_and_wait(submission, self.new_task(task, TaskOptions::new())),
-            ));
-        }
-        let requests = self.requests().clone();
-        let submitting = encoded::<T, Q>(self.handle(), task).map(|value| {
-            let command = Submit { value };
-            with_room(self.handle(), move |_| {
-                let submit = requests.pass(&command, None);
-                async move {
-                    match submit.await {
-                        Ok((_, Given::Outcome(outcome))) => Ok(outcome),
-                        Ok((_, Given::Item(_))) => Err(ResourceError::Undecodable.into()),
-                        // The queue sends this rejection only after it added the task, so the effect is
-                        // unknown.
-                        Err(Denied::Refused(Refusal::Deleted)) => {
-                            let reason =
-                                "the queue was deleted, but a worker may have already received the task";
-                            Err(ResourceError::Unknown(reason.into()).into())
-                        }
-                        Err(denied) => Err(noted(denied)),
-                    }
-                }
-            })
-        });
-        Either::Right(submission.end_with(async move { submitting?.await }, |_| None))
+        self.submit_and_wait_with(task, TaskOptions::new())
     }
 
     /// Submits a task with options, such as a deduplication key or a task group, waits until it is complete,
     /// dead or removed, and returns that outcome.
     ///
     /// If the task is a duplicate, this method waits for the existing task with the same key, so any number
-    /// of callers can share one run. The client polls for the outcome, and can notice it up to half a second
-    /// late. If the client recovers from a lost session, the wait continues. If you drop the future, the task
-    /// remains in the queue.
+    /// of callers can share one run. All but the first of them poll for the outcome, and can notice it up to
+    /// half a second late. In other respects, this method works like [`submit_and_wait`](Self::submit_and_wait).
     ///
     /// ```
     /// # use atomix_collections::DistributedTaskQueue;
@@ -106,16 +74,10 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        self.add_and_wait(Submission::start(self.handle()), self.new_task(task, options))
-    }
-
-    fn add_and_wait(
-        &self,
-        submission: Submission,
-        task: Result<FullTask, QueueError>,
-    ) -> impl Future<Output = Result<Outcome, QueueError>> + Send + use<T> {
-        let queue = self.handle().clone();
-        let adding = task.map(|task| add_tracked(&queue, submission.with_headers(task)));
+        let submission = Submission::start(self.handle());
+        let queue = self.requests().clone();
+        let task = self.new_task(task, options);
+        let adding = task.map(|task| add_tracked(self.handle(), submission.with_headers(task)));
         async move {
             let id = submission.end_with(async move { adding?.await }, |added| Some(added.id)).await?.id;
             outcome_of(&queue, id).await.map_err(|cause| {
@@ -158,19 +120,29 @@ fn add_tracked(
     })
 }
 
-/// Reads the outcome of a tracked task until the task has finished. Returns the reason if that is impossible.
-async fn outcome_of(queue: &Handle<Queue>, task: Index) -> Result<Outcome, String> {
+/// Waits until a tracked task has finished. Returns the reason if its outcome can't be read.
+async fn outcome_of(queue: &Arc<Requests<Queue>>, task: Index) -> Result<Outcome, String> {
+    if let Ok((_, Given::Outcome(outcome))) = queue.wait(&AwaitOutcome { task }, None).await {
+        return Ok(outcome);
+    }
+    // The queue notifies only one caller, and none until an upgrade from 0.2.0 is finished, so poll instead.
+    let handle = queue.handle();
     let mut pause = FIRST_PAUSE;
     loop {
-        let session = queue.session();
-        session.sleep_until(session.now() + pause).await;
-        pause = (pause + pause / 2).min(LONGEST_PAUSE);
-        match queue.retry(|| queue.query(&Track { task }, Consistency::Linearizable)).await {
-            Ok((_, Tracking::Ended(outcome))) => return Ok(outcome),
-            Ok((_, Tracking::Pending)) => {}
-            Ok((_, Tracking::Untracked)) => return Err("the queue no longer has it".into()),
-            Err(ResourceError::Deleted) => return Err("the queue was deleted".into()),
+        let read = |_, _| handle.query(&Track { task }, Consistency::Linearizable).reply();
+        match queue.keep_waiting(Wait::Forever, read).await {
+            Ok(Tracking::Ended(outcome)) => return Ok(outcome),
+            Ok(Tracking::Pending) => {}
+            Ok(Tracking::Untracked) => return Err("the queue no longer has it".into()),
+            Err(Denied::Resource(ResourceError::Deleted)) => return Err("the queue was deleted".into()),
+            Err(Denied::Resource(ResourceError::RecoveryBlocked(guards))) => {
+                return Err(format!("the client can't recover until the application drops {guards}"));
+            }
+            Err(Denied::Resource(error)) if error.is_transient() && !handle.session().state().is_final() => {}
             Err(_) => return Err("the client lost its session or its access to the queue".into()),
         }
+        let session = handle.session();
+        session.sleep_until(session.now() + pause).await;
+        pause = (pause + pause / 2).min(LONGEST_PAUSE);
     }
 }

@@ -44,6 +44,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// - Returns [`ResourceError::Deleted`](crate::ResourceError::Deleted) if the queue was deleted.
     /// - Returns [`ResourceError::NotDone`](crate::ResourceError::NotDone) if the session ended and the
     ///   client doesn't recover.
+    /// - Returns [`ResourceError::RecoveryBlocked`](crate::ResourceError::RecoveryBlocked) if a lost guard
+    ///   keeps the client from recovering.
     #[track_caller]
     pub fn work<E: IntoFailure<Via>, Via>(
         &self,

@@ -143,9 +143,7 @@ where
             Ok(granted) => return Ok(granted),
             Err(denied) => denied,
         };
-        if !queue.wait_to_retry(&denied, &mut backoff).await {
-            return Err(denied.into());
-        }
+        queue.wait_to_retry(denied, &mut backoff).await?;
     }
 }
 

@@ -19,7 +19,6 @@ use super::measuring::Ending;
 use crate::queue::error::QueueError;
 use crate::queue::handle::tasks::DistributedTaskQueue;
 use crate::queue::handle::within::TakenWithin;
-use crate::queue::settings::milliseconds;
 
 /// A task that you [took](DistributedTaskQueue::take) from a task queue to process without a worker. It
 /// dereferences to the task's value.
@@ -73,7 +72,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Use this method only if you need a custom loop, for example to collect tasks into batches. Otherwise,
     /// use a [`worker`](DistributedTaskQueue::worker).
     ///
-    /// If a task can't be decoded, this method leaves it for another client and keeps waiting.
+    /// If a task can't be decoded, this method leaves it for another client and keeps waiting. The wait
+    /// starts when you first poll the future, and continues if the client recovers from a lost session.
     ///
     /// ```
     /// # use atomix_collections::{DistributedTaskQueue, register};
@@ -100,7 +100,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Dropping the future doesn't use up an attempt.
     #[track_caller]
     pub fn take(&self) -> impl Future<Output = Result<TakenTask<T>, QueueError>> + Send + use<T> {
-        let take = self.take_until(Location::caller(), None);
+        let take = self.take_within(Location::caller(), Wait::Forever);
         async move { Ok(take.await?) }
     }
 
@@ -117,7 +117,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         &self,
         limit: Duration,
     ) -> impl Future<Output = Result<Option<TakenTask<T>>, QueueError>> + Send + use<T> {
-        let take = self.take_until(Location::caller(), Some(self.handle().session().now() + limit));
+        let take = self.take_within(Location::caller(), limit.into());
         async move {
             match take.await {
                 Err(Denied::Refused(Refusal::Held | Refusal::TimedOut)) => Ok(None),
@@ -126,31 +126,40 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         }
     }
 
-    fn take_until(
+    fn take_within(
         &self,
         location: &'static Location<'static>,
-        deadline: Option<LocalTime>,
+        wait: Wait,
     ) -> impl Future<Output = Result<TakenTask<T>, Denied>> + Send + use<T> {
         let tasks = self.clone();
         let claimant = Claimant { location, phase: None };
-        let claim = move |tasks: &Self| match deadline
-            .map(|deadline| deadline.since(tasks.handle().session().now()))
-        {
-            None => tasks.claim(&claimant, Wait::Forever, None),
-            Some(Duration::ZERO) => tasks.claim(&claimant, Wait::No, None),
-            Some(left) => tasks.claim(&claimant, Wait::Milliseconds(milliseconds(left)), deadline),
-        };
-        let mut next = claim(&tasks);
         async move {
-            loop {
-                let claimed = ClaimGuard(Some(next.await?));
-                let failure = match tasks.decode(&claimed.get().attempt) {
-                    Ok(task) => return Ok(TakenTask { task, claim: claimed }),
-                    Err(failure) => failure,
-                };
-                // We can ignore an error here, because any fatal error also makes the next request fail.
-                let _ = claimed.take().report(Err(failure)).await;
-                next = claim(&tasks);
+            tasks
+                .requests()
+                .keep_waiting(wait, |wait, until| tasks.take_readable(&claimant, wait, until))
+                .await
+        }
+    }
+
+    /// Claims tasks in the current session until one of them can be decoded.
+    async fn take_readable(
+        &self,
+        claimant: &Claimant,
+        mut wait: Wait,
+        mut until: Option<LocalTime>,
+    ) -> Result<TakenTask<T>, Denied> {
+        loop {
+            let claimed = ClaimGuard(Some(self.claim(claimant, wait, until).await?));
+            let report = match self.decode(&claimed.get().attempt) {
+                Ok(task) => return Ok(TakenTask { task, claim: claimed }),
+                Err(failure) => claimed.take().report(Err(failure)),
+            };
+            // We can ignore an error here, because any fatal error also makes the next request fail.
+            let _ = report.await;
+            match until.map(|until| until.since(self.handle().session().now())) {
+                Some(Duration::ZERO) => (wait, until) = (Wait::No, None),
+                Some(left) => wait = left.into(),
+                None => {}
             }
         }
     }

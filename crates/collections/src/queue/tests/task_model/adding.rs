@@ -157,6 +157,21 @@ impl World {
         self.tracked.extend(reply.ok().map(|submitted| (submitted.id, None)));
     }
 
+    pub(super) fn await_outcome(&mut self, step: &Step) {
+        let task = step.pick(&Vec::from_iter(self.tracked.keys().copied().chain([Index::ZERO])));
+        let verdict = self.client.run(AwaitOutcome { task });
+        let is_awaited = self.submitters.iter().any(|(awaited, _)| *awaited == task);
+        let expected = match self.tracking(task) {
+            Tracking::Ended(outcome) => Verdict::Granted(Given::Outcome(outcome)),
+            Tracking::Pending if !is_awaited => {
+                self.submitters.push((task, self.client.sequence()));
+                Verdict::Waiting
+            }
+            _ => Verdict::Refused(Refusal::Held),
+        };
+        assert_eq!(verdict, expected);
+    }
+
     pub(super) fn add_batch(&mut self, step: &Step) {
         let drafts = Vec::from_iter((0..=step.below(3)).map(|_| self.draft(step)));
         let reply = match step.name {

@@ -156,6 +156,7 @@ impl World {
             "Add" if step.one_in(2) => self.submit(step),
             "Add" | "Enqueue" => self.add_batch(step),
             "AddTracked" => self.add_tracked(step),
+            "AwaitOutcome" => self.await_outcome(step),
             "Track" => self.compare_outcomes(),
             "Waited" => self.compare_waits(),
             "Tick" | "LocalTick" => self.tick(step),
@@ -281,14 +282,17 @@ impl World {
     fn compare_outcomes(&self) {
         let ids = self.tasks.iter().map(|task| task.id).chain(self.tracked.keys().copied());
         for id in ids.chain([Index::ZERO]) {
-            let is_dead = self.in_state(TaskState::Dead).any(|task| task.id == id);
-            let expected = match self.tracked.get(&id) {
-                None => Tracking::Untracked,
-                Some(None) if is_dead => Tracking::Ended(Outcome::Dead),
-                Some(None) => Tracking::Pending,
-                Some(Some(outcome)) => Tracking::Ended(*outcome),
-            };
-            assert_eq!(self.client.ask(Track { task: id }), expected, "task {id}");
+            assert_eq!(self.client.ask(Track { task: id }), self.tracking(id), "task {id}");
+        }
+    }
+
+    fn tracking(&self, id: Index) -> Tracking {
+        let is_dead = self.in_state(TaskState::Dead).any(|task| task.id == id);
+        match self.tracked.get(&id) {
+            None => Tracking::Untracked,
+            Some(None) if is_dead => Tracking::Ended(Outcome::Dead),
+            Some(None) => Tracking::Pending,
+            Some(Some(outcome)) => Tracking::Ended(*outcome),
         }
     }
 
@@ -329,6 +333,7 @@ fn a_task_queue_does_what_its_model_does() {
         ("Add", 12),
         ("Submit", 3),
         ("AddTracked", 4),
+        ("AwaitOutcome", 3),
         ("Track", 2),
         ("LocalTick", 2),
         ("Claim", 14),

@@ -20,6 +20,8 @@ pub(super) struct Closing {
     since: Duration,
     /// The latest deadline among the one-way requests.
     until: Duration,
+    /// Whether the requests that were left at the deadline have been sent regardless of capacity.
+    is_flushed: bool,
 }
 
 impl Core {
@@ -48,7 +50,7 @@ impl Core {
                 request.tried.insert(own);
             }
         }
-        self.closing = Some(Closing { since: now, until });
+        self.closing = Some(Closing { since: now, until, is_flushed: false });
         if self.delivers_until(now).is_some() {
             self.dismiss_callers();
         }
@@ -88,22 +90,32 @@ impl Core {
 
     /// Finishes all outstanding requests because the bus is closing. Any responses and one-way requests that
     /// are still waiting are sent first.
-    pub fn end_all(&mut self, now: Duration) {
-        self.dispatch_changed(now);
+    ///
+    /// Returns the connection of each one-way request that was sent to another client and has no reply.
+    pub fn end_all(&mut self, now: Duration) -> Vec<u64> {
         self.flush_one_way(now);
         for (link, state) in &mut self.connections.links {
             if let Link::Caller(caller) = state {
                 caller.flush(*link, &mut self.outputs);
             }
         }
+        let mut unanswered = Vec::new();
         for (number, request) in mem::take(&mut self.requests) {
+            if let (true, RequestStage::Sent { link, .. }) = (request.is_one_way, request.stage) {
+                unanswered.extend(link);
+            }
             self.outputs.push(Output::Ended(number, Err(closing_error(&request))));
         }
+        unanswered
     }
 
     /// Sends all unsent one-way requests to other clients that are already connected, ignoring their
-    /// capacity.
-    fn flush_one_way(&mut self, now: Duration) {
+    /// capacity. A closing bus does this only once, and then waits briefly to learn which ones were rejected.
+    pub fn flush_one_way(&mut self, now: Duration) {
+        self.dispatch_changed(now);
+        if self.closing.as_mut().is_some_and(|closing| mem::replace(&mut closing.is_flushed, true)) {
+            return;
+        }
         let is_due = |request: &Request| request.is_one_way && !request.is_sent();
         let due = self.requests.iter().filter(|(_, request)| is_due(request));
         for (number, name) in due.map(|(number, request)| (*number, request.name.clone())).collect::<Vec<_>>()
@@ -115,6 +127,9 @@ impl Core {
             let place = self.names.get(&name).and_then(|service| service.healthiest(now, is_connected));
             if let Some(&link) = place.and_then(|place| self.connections.dialled.get(&place)) {
                 self.send(now, number, link);
+                if let Some(closing) = &mut self.closing {
+                    closing.until = now + REJECTION_TIME;
+                }
             }
         }
     }

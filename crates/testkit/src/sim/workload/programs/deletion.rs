@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use crate::loopback::started;
 use atomix_collections::{DistributedMap, DistributedQueue};
 use atomix_coordination::{
     DistributedCountDownLatch, DistributedLeaderElection, DistributedLock, DistributedSemaphore,
@@ -55,7 +56,7 @@ impl User {
     async fn end_semaphore(&mut self, path: &str) -> Pass {
         let semaphore = DistributedSemaphore::open(&self.session, path, 1).await?;
         let first = self.briefly(semaphore.acquire(1)).await;
-        let waiting = semaphore.acquire(1);
+        let waiting = started(semaphore.acquire(1));
         drop(first);
         let _second = self.briefly(waiting).await;
         self.delete_by_force(path).await
@@ -71,7 +72,7 @@ impl User {
 
     async fn end_latch(&mut self, path: &str) -> Pass {
         let latch = DistributedCountDownLatch::open(&self.session, path, 1).await?;
-        let waiting = latch.wait_for(Duration::from_micros(self.settings.demand.wait));
+        let waiting = started(latch.wait_for(Duration::from_micros(self.settings.demand.wait)));
         latch.count_down(1).await?;
         self.briefly(waiting).await;
         self.delete_by_force(path).await

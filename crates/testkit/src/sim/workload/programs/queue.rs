@@ -3,8 +3,11 @@
 
 use std::time::Duration;
 
-use atomix_collections::queue::QueueSettings;
+use atomix_collections::queue::op::Submit;
+use atomix_collections::queue::{Queue, QueueSettings};
 use atomix_collections::{DistributedQueue, DistributedTaskQueue};
+use atomix_resource::encoding::encode_value;
+use atomix_resource::grant::Requests;
 use atomix_resource::{Handle, ResourceError, ResourceHandle, Sharing};
 
 use super::{PLAIN_QUEUE, Pass, QUEUE, Stop, User};
@@ -25,15 +28,16 @@ impl User {
     }
 
     /// Opens a task queue without any operation, so that it stays a plain queue if it is one.
-    async fn open_as_released(&self, path: &str) -> Result<DistributedTaskQueue<u64>, ResourceError> {
-        let opening = Handle::open(&self.session, path, &Some(self.queue_settings()), Sharing::Shared);
-        opening.await.map(DistributedTaskQueue::from_handle)
+    async fn open_as_released(&self, path: &str) -> Result<Handle<Queue>, ResourceError> {
+        Handle::open(&self.session, path, &Some(self.queue_settings()), Sharing::Shared).await
     }
 
     /// Submits and processes tasks. No task is completed twice, and removed tasks are not completed.
     pub(super) async fn toil(&mut self) -> Pass {
         let path = if self.random.chance(0.3) { QUEUE } else { PLAIN_QUEUE };
-        let tasks = self.open_as_released(path).await?;
+        let handle = self.open_as_released(path).await?;
+        let requests = Requests::new(handle.clone());
+        let tasks = DistributedTaskQueue::from_handle(handle);
         let queue = DistributedQueue::<u64>::open(&self.session, path).await?;
         let watched = if self.random.chance(0.3) { queue.watch().await.ok() } else { None };
         for _ in 0..ROUNDS {
@@ -43,8 +47,8 @@ impl User {
             match self.random.below(8) {
                 0 | 1 => drop(tasks.submit(&self.random.next()).await),
                 2 => {
-                    let task = self.random.next();
-                    self.briefly(tasks.submit_and_wait(&task)).await;
+                    let value = encode_value(&self.random.next()).expect("a number can be encoded");
+                    self.briefly(requests.pass(&Submit { value }, None)).await;
                 }
                 3 | 4 => ended = self.tidy(&tasks, &queue).await,
                 _ => ended = self.do_one(&queue).await?,

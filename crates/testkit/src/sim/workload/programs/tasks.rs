@@ -6,15 +6,16 @@
 use std::time::Duration;
 
 use atomix_collections::queue::op::{
-    Abort, Acquit, AddTracked, Cancel, Declare, Extras, Find, HasOrigins, Import, ImportId, ImportOnce,
-    Imported, List, LocalTick, NewTask, Origin, Outcome, PauseFor, QueueRecord, ResumesIn, RunNow, Selector,
-    Span, Stopping, Survey, TaskRecord, Tick, Track, Tracking, Waited,
+    Abort, Acquit, AddTracked, AwaitOutcome, Cancel, Declare, Extras, Find, Given, HasOrigins, Import,
+    ImportId, ImportOnce, Imported, List, LocalTick, NewTask, Origin, Outcome, PauseFor, QueueRecord,
+    ResumesIn, RunNow, Selector, Span, Stopping, Survey, TaskRecord, Tick, Track, Tracking, Waited,
 };
 use atomix_collections::queue::{Failure, Queue, TakenTask, TaskOptions, TaskState};
 use atomix_collections::{DistributedQueue, DistributedTaskQueue};
 use atomix_protocol::LocalTime;
 use atomix_resource::encoding::encode_value;
 use atomix_resource::fencing::Fencing;
+use atomix_resource::grant::Requests;
 use atomix_resource::{Consistency, Handle, Index, Sharing, management};
 
 use super::queue::{ATTEMPTS, CAPACITY, ROUNDS};
@@ -167,7 +168,17 @@ impl User {
         let task = NewTask { value: vec![0].into(), delay_ms: 0, priority: 0, key: None };
         let id = queue.command(&AddTracked { task, extras: Extras::default() }).await?.1?.id;
         let canceled = self.session.now();
-        queue.command(&Cancel { task: Selector::Id(id) }).await?;
+        let outcome = Requests::new(queue.clone()).pass(&AwaitOutcome { task: id }, None);
+        if queue.command(&Cancel { task: Selector::Id(id) }).await?.1
+            && let Ok((_, told)) = outcome.await
+        {
+            let is_removed = told == Given::Outcome(Outcome::Removed);
+            check!(
+                Invariant::ResourceGuarantees,
+                is_removed,
+                "the submitter of a canceled task got {told:?}"
+            )?;
+        }
         self.check_outcome(queue, id, canceled).await?;
         let wait = self.settings.additions.outcome_wait;
         if wait > 0 {
