@@ -111,7 +111,8 @@
 //! resource with `atomix.get`. To behave like the built-in handles, yours should follow these rules:
 //!
 //! - Submit each command when the method is called, so that commands take effect in the order of the calls.
-//!   This means that you must call [`Handle::command`] outside the method's `async` block.
+//!   This means that you must call [`Handle::command`] outside the method's `async` block. The exception
+//!   is a call that obtains something, such as a lock, which should start when it is first polled.
 //! - If a call waits on the servers, its future should own a value whose `Drop` implementation cancels the
 //!   request with [`Handle::command_detached`]. Skip the cancellation only after the resource has responded.
 //!   If the call failed with an unknown effect, the request may still be queued.

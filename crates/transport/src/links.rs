@@ -17,6 +17,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use crate::accepting::accept_all;
@@ -376,9 +377,14 @@ impl Links {
     /// Closes a connection in the background after sending its queued frames. No more events are reported for
     /// the connection.
     pub fn close(&mut self, link: u64) {
-        if let Some(finish) = self.finish(link) {
-            tokio::spawn(finish);
-        }
+        self.close_confirmed(link);
+    }
+
+    /// Closes a connection like [`Links::close`]. The returned task says whether the last frames arrived, which
+    /// is uncertain if sending them failed or the other end didn't close in time.
+    #[doc(hidden)]
+    pub fn close_confirmed(&mut self, link: u64) -> Option<JoinHandle<bool>> {
+        self.finish(link).map(tokio::spawn)
     }
 
     /// Stops accepting connections, and keeps the existing ones.
@@ -392,21 +398,13 @@ impl Links {
     }
 
     /// Stops listening, and closes all connections after sending their queued frames.
-    ///
-    /// Returns the connections whose last frames may not have arrived, because sending them failed or the
-    /// other end didn't close in time.
-    pub async fn close_all(&mut self) -> Vec<u64> {
+    pub async fn close_all(&mut self) {
         self.listening = None;
         let links: Vec<u64> = self.links.keys().copied().collect();
-        let finishing: Vec<_> =
-            links.into_iter().filter_map(|link| Some((link, tokio::spawn(self.finish(link)?)))).collect();
-        let mut unconfirmed = Vec::new();
-        for (link, task) in finishing {
-            if !task.await.unwrap_or(false) {
-                unconfirmed.push(link);
-            }
+        let finishing: Vec<_> = links.into_iter().filter_map(|link| self.close_confirmed(link)).collect();
+        for task in finishing {
+            let _ = task.await;
         }
-        unconfirmed
     }
 
     /// Waits for the next event. Events from preferred connections are returned first.

@@ -187,7 +187,7 @@ impl AtomixBuilder {
     /// - **Pending operations fail** as *not done* or *unknown*. The client never sends them again in the new
     ///   session.
     /// - **Waits continue** in the new session, within their time limits. This applies to calls such as `lock`,
-    ///   `take` and `submit_and_wait`, but not to a barrier, or to a wait under a lost guard.
+    ///   `take` and `submit_and_wait`, but not to a barrier, or to a wait inside `run` or a handler.
     /// - **Other new calls fail** as *not done* until the new session is open, unless you enable
     ///   [`wait_for_recovery`](AtomixBuilder::wait_for_recovery).
     /// - **Guards are lost**, including those of locks. The client opens the new session only after you drop

@@ -59,7 +59,7 @@ mod maps {
                 WatchEnd::SessionEnded => Error::SessionEnded,
                 WatchEnd::Deleted => Error::Resource(ResourceError::Deleted),
                 WatchEnd::Undecodable => Error::Resource(ResourceError::Undecodable),
-                WatchEnd::Unread(error) => Error::Resource(error),
+                WatchEnd::Unread(error) | WatchEnd::RecoveryBlocked(error) => Error::Resource(error),
                 other => Error::with_effect_of(&other),
             }
         }

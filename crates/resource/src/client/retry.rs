@@ -93,7 +93,8 @@ impl<R: Resource> Handle<R> {
     }
 
     /// Waits until a lost guard has blocked recovery for so long that this handle's streams give up.
-    pub(crate) async fn recovery_blocked(&self) {
+    #[doc(hidden)]
+    pub async fn recovery_blocked(&self) {
         let client = self.recovering_client().filter(|client| !client.lets_calls_wait());
         let Some(client) = client else { return pending().await };
         if !client.recovered(|| client.stalled_by().is_some()).await {

@@ -228,18 +228,31 @@ async fn one_way_requests_take_effect_in_order_after_their_time_and_their_client
 }
 
 #[tokio::test]
-async fn closing_reports_one_way_requests_that_had_no_consumer() -> Result {
+async fn closing_reports_one_way_requests_that_were_rejected() -> Result {
     let cluster = atomix_sim::cluster(1).await?;
     let (client, caller) = open(&cluster, "caller").await?;
     let producer = caller.producer("nobody");
     // The application already knows about the failure of a request that it awaited.
     assert!(producer.send::<_, ()>(&0).await.is_err());
     drop(producer.send::<_, ()>(&1));
+    drop(producer.send::<_, ()>(&"x".repeat(3 << 20)));
     let dropped_late = producer.send::<_, ()>(&2);
     sleep(SECOND).await;
     drop(dropped_late);
     let closed = client.close().await;
-    assert!(matches!(closed, Err(Error::MessagesLost(2))), "{closed:?}");
+    assert!(matches!(closed, Err(Error::MessagesLost(3))), "{closed:?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_one_way_request_is_not_lost_just_because_its_handler_is_slow() -> Result {
+    let cluster = atomix_sim::cluster(1).await?;
+    let seen = serve(open(&cluster, "one").await?.1.consumer("price").await?, 60 * SECOND);
+    let (client, caller) = open(&cluster, "caller").await?;
+    drop(caller.producer("price").send::<_, u32>(&1));
+    sleep(20 * SECOND).await;
+    client.close().await?;
+    assert_eq!(*seen.lock().unwrap(), [1]);
     Ok(())
 }
 
@@ -263,6 +276,9 @@ fn closing_reports_one_way_requests_to_a_consumer_that_is_cut_off() {
             bus.producer("price").send::<_, u32>(&0).await?;
             sleep(3 * SECOND).await;
             (1..4).for_each(|number| drop(bus.producer("price").send::<_, u32>(&number)));
+            // Unlike those requests, this one times out before the client closes.
+            drop(bus.producer("price").with_timeout(SECOND).send::<_, u32>(&4));
+            sleep(2 * SECOND).await;
             let result = atomix.close().await;
             *shared.lock().expect("no panic") = Some(result);
             pending().await
@@ -271,7 +287,7 @@ fn closing_reports_one_way_requests_to_a_consumer_that_is_cut_off() {
         world.inject("shop", Fault::Isolate, 60 * SECOND);
         world.run_for(30 * SECOND);
         let closed = closed.lock().expect("no panic").take();
-        assert!(matches!(closed, Some(Err(Error::MessagesLost(3)))), "{closed:?}");
+        assert!(matches!(closed, Some(Err(Error::MessagesLost(4)))), "{closed:?}");
     });
 }
 

@@ -143,6 +143,17 @@ async fn a_submitter_gets_the_outcome_of_a_task_that_ran_between_its_sessions() 
 }
 
 #[tokio::test]
+async fn an_outcome_does_not_expire_before_its_future_is_polled() -> Result {
+    let atomix = atomix_sim::atomix().await;
+    let tasks = atomix.task_queue::<u8>("/tasks", QueueSettings::default()).await?;
+    let outcome = tasks.submit_and_wait(&1);
+    tasks.take().await?.done().await?;
+    sleep(1_300 * SECOND).await;
+    assert_eq!(outcome.await?, Outcome::Done);
+    Ok(())
+}
+
+#[tokio::test]
 async fn waits_that_belong_to_their_session_end_with_it() -> Result {
     let clients = Clients::new(AtomixBuilder::end_with_session).await?;
     let taking = spawn(clients.atomix.queue::<u8>("/items").await?.take());
@@ -217,6 +228,9 @@ async fn a_kept_guard_ends_workers_streams_and_waits_after_the_operation_timeout
     let unserved = atomix.task_queue::<u8>("/unserved", QueueSettings::default()).await?;
     running.extend([spawn(latch.wait()), spawn(unserved.submit_and_wait(&1))]);
     let view = atomix.map::<u8, u8>("/map").await?.view().await?;
+    let bus = atomix.bus("/bus").await?;
+    bus.open("one:9000").await?;
+    let mut consumer = bus.consumer::<u8, u8>("echo").await?;
     let guard = atomix.lock("/kept").await?.lock().await?;
     clients.lose_session().await?;
     sleep(OPERATION_TIMEOUT - SECOND).await;
@@ -226,6 +240,7 @@ async fn a_kept_guard_ends_workers_streams_and_waits_after_the_operation_timeout
         assert!(error.contains("\"/kept\", acquired at"), "call {number}: {error}");
     }
     let late = timeout(SECOND, latch.wait()).await?.expect_err("the guard is kept");
+    assert_eq!(timeout(SECOND, consumer.next()).await?.err(), Some(StreamEnd::RecoveryBlocked));
     view.mark_unchanged();
     assert_eq!(timeout(SECOND, view.changed()).await?, Err(StreamEnd::RecoveryBlocked));
 
@@ -235,6 +250,8 @@ async fn a_kept_guard_ends_workers_streams_and_waits_after_the_operation_timeout
     clients.other.map::<u8, u8>("/map").await?.put(&1, &2).await?;
     sleep(10 * SECOND).await;
     assert_eq!(view.get(&1)?, Some(2), "a view catches up");
+    drop(bus.producer("echo").send::<u8, u8>(&3));
+    assert_eq!(*timeout(SECOND, consumer.next()).await??.message(), 3, "a bus stays open");
     Ok(())
 }
 

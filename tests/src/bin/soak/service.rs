@@ -197,10 +197,10 @@ async fn queues(ada: Atomix, bob: Atomix, run: u64) -> Result {
 async fn locks(ada: Atomix, bob: Atomix, run: u64) -> Result {
     let path = format!("/locks/{run}");
     let guard = ada.lock(&path).await?.lock().await?;
-    let next = bob.lock(&path).await?.lock();
+    let next = tokio::spawn(bob.lock(&path).await?.lock());
     ada.long("/guarded").await?.fenced(&guard).increment_and_get().await?;
     drop(guard);
-    next.await?.unlock().await?;
+    next.await??.unlock().await?;
     let _reader = ada.read_write_lock("/shared").await?.read().await?;
     let _permit = bob.semaphore("/semaphore", 2).await?.acquire(2).await?;
     Ok(())

@@ -272,8 +272,8 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     ///
     /// # Errors
     /// The future completes only if it fails. That happens when the session ends and the client doesn't
-    /// recover, when the group is deleted, or when this client is already serving tasks
-    /// ([`GroupError::IsServing`]).
+    /// recover or is blocked by a lost guard, when the group is deleted, or when this client is already serving
+    /// tasks ([`GroupError::IsServing`]).
     pub fn serve(&self, tasks: Tasks) -> impl Future<Output = Result<(), GroupError>> + Send + use<M> {
         let group = self.group.clone();
         let serving = group.for_serving();

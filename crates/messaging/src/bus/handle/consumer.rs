@@ -95,6 +95,8 @@ impl Drop for Responder {
     }
 }
 
+type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+
 /// The receiving side of a message bus. A consumer is registered under a name and receives requests that are
 /// sent to that name. Each request contains a message of type `Q` and expects a response of type `A`.
 ///
@@ -109,6 +111,8 @@ pub struct Consumer<Q, A> {
     number: u64,
     /// Whether the stream already yielded its final error.
     is_over: bool,
+    /// Resolves when a lost guard has blocked the client's recovery for too long. Created on first use.
+    blocked: Mutex<Option<Task>>,
     types: PhantomData<fn(Q) -> A>,
 }
 
@@ -116,7 +120,7 @@ impl<Q: DeserializeOwned, A: Serialize> Consumer<Q, A> {
     pub(super) fn new(bus: Arc<BusInner>, name: &str) -> Self {
         let name = name.into();
         let number = bus.consumers.with(|inbox| inbox.add(&name));
-        Consumer { bus, name, number, is_over: false, types: PhantomData }
+        Consumer { bus, name, number, is_over: false, blocked: Mutex::new(None), types: PhantomData }
     }
 
     /// Waits for the next request and returns it.
@@ -127,7 +131,8 @@ impl<Q: DeserializeOwned, A: Serialize> Consumer<Q, A> {
     /// This method is cancel safe: if you drop the future before it completes, no request is lost.
     ///
     /// # Errors
-    /// Fails with [`StreamEnd::Ended`] if the client has stopped or the bus was deleted.
+    /// Fails with [`StreamEnd::Ended`] if the client has stopped or the bus was deleted, and with
+    /// [`StreamEnd::RecoveryBlocked`] while a lost guard keeps the client from recovering.
     pub async fn next(&mut self) -> Result<Request<Q, A>, StreamEnd> {
         let mut waiting = WaitGuard(Some(self));
         let request = poll_fn(|cx| self.poll(cx)).await;
@@ -140,7 +145,12 @@ impl<Q: DeserializeOwned, A: Serialize> Consumer<Q, A> {
             // Use tokio's cooperative budget, so that a consumer with a long queue doesn't starve the driver.
             let budget = ready!(coop::poll_proceed(cx));
             let consumers = &self.bus.consumers;
-            let taken = ready!(consumers.with(|inbox| inbox.take(&self.name, self.number, cx.waker())));
+            let Poll::Ready(taken) = consumers.with(|inbox| inbox.take(&self.name, self.number, cx.waker()))
+            else {
+                ready!(self.poll_blocked(cx));
+                consumers.with(|inbox| inbox.stop_waiting(&self.name, self.number));
+                return Poll::Ready(Err(StreamEnd::RecoveryBlocked));
+            };
             budget.made_progress();
             let (asker, message) = taken.ok_or(StreamEnd::Ended)?;
             let instructions = self.bus.instructions.clone();
@@ -151,6 +161,17 @@ impl<Q: DeserializeOwned, A: Serialize> Consumer<Q, A> {
                 Err(error) => answering.end(End::Unreadable(error.to_string())),
             }
         }
+    }
+
+    fn poll_blocked(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut blocked = self.blocked.lock();
+        let wait = || {
+            let handle = self.bus.handle.clone();
+            Box::pin(async move { handle.recovery_blocked().await }) as Task
+        };
+        ready!(blocked.get_or_insert_with(wait).as_mut().poll(cx));
+        *blocked = None;
+        Poll::Ready(())
     }
 }
 

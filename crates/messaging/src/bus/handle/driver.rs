@@ -13,6 +13,7 @@ use atomix_resource::{Bytes, Session, SessionEnd, View, ViewChanges};
 use atomix_transport::{LinkEvent, Links};
 use imbl::OrdMap;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::consumer::Consumers;
@@ -76,6 +77,8 @@ pub(super) struct Driver {
     pub(super) one_way: BTreeSet<u64>,
     /// The number of one-way requests that weren't delivered.
     pub(super) lost: u64,
+    /// For each connection that is closing, the number of additional ones.
+    pub(super) lost_at_close: JoinSet<u64>,
     /// The time when we wake all consumers if some requests still haven't been picked up.
     pub(super) pickup_deadline: Option<Duration>,
     /// Whether the client has lost its permission to use the bus.
@@ -123,7 +126,7 @@ impl Driver {
         instructions: &mut mpsc::UnboundedReceiver<Instruction>,
     ) {
         let mut denial = pin!(denied(session.clone()));
-        let mut change = pin!(next(view.clone(), view.changes()));
+        let mut change = pin!(next(&**session, view.clone(), view.changes()));
         let mut alarm = pin!(sleep_until(self.begin));
         let mut events = Vec::new();
         while !self.is_denied {
@@ -144,7 +147,7 @@ impl Driver {
                 },
                 changes = &mut change => {
                     let Ok(changes) = changes else { break };
-                    change.set(next(view.clone(), changes));
+                    change.set(next(&**session, view.clone(), changes));
                 }
                 () = &mut denial => {
                     self.is_denied = true;
@@ -193,10 +196,24 @@ impl Driver {
             self.deliver_one_way().await;
             self.links.extend_linger(self.core.time_to_send(self.begin.elapsed()));
         }
-        let unanswered = self.core.end_all(self.begin.elapsed());
+        self.core.end_all(self.begin.elapsed());
         self.process_outputs();
-        let unconfirmed = self.links.close_all().await;
-        self.lost + unanswered.iter().filter(|link| unconfirmed.contains(link)).count() as u64
+        for link in self.core.unconfirmed_links() {
+            self.close_link(link);
+        }
+        self.links.close_all().await;
+        self.lost + self.lost_at_close.join_all().await.iter().sum::<u64>()
+    }
+
+    fn close_link(&mut self, link: u64) {
+        let (closing, unconfirmed) = (self.links.close_confirmed(link), self.core.take_unconfirmed(link));
+        if let Some(closing) = closing.filter(|_| unconfirmed > 0) {
+            self.lost_at_close
+                .spawn(async move { if closing.await.unwrap_or(false) { 0 } else { unconfirmed } });
+        }
+        while let Some(lost) = self.lost_at_close.try_join_next() {
+            self.lost += lost.unwrap_or(0);
+        }
     }
 
     async fn deliver_one_way(&mut self) {
@@ -244,7 +261,10 @@ impl Driver {
                     self.core.frame(now, link, frame);
                 }
             }
-            Event::Link(LinkEvent::Closed(link, _)) => self.core.closed(now, link),
+            Event::Link(LinkEvent::Closed(link, _)) => {
+                self.core.closed(now, link);
+                self.lost += self.core.take_unconfirmed(link);
+            }
             Event::Link(LinkEvent::Dialed(_)) => {}
             Event::Instruction(Instruction::Ask { name, message, within, number, asking }) => {
                 let asked = self.core.ask(now, name, message, within);
@@ -277,7 +297,7 @@ impl Driver {
             match output {
                 Output::Dial(link, address) => self.links.dial(link, &address),
                 Output::Send(link, frame) => self.links.send(link, frame),
-                Output::Close(link) => self.links.close(link),
+                Output::Close(link) => self.close_link(link),
                 Output::Handle { asker, name, message } => {
                     self.consumers.with(|inbox| inbox.deliver(name, asker, message));
                 }
@@ -316,10 +336,19 @@ async fn denied(session: Arc<dyn Session>) {
 }
 
 /// Waits for the next change to the registrations. Lagging counts as a change.
-async fn next(view: View<Bus>, mut changes: ViewChanges<Bus>) -> Result<ViewChanges<Bus>, StreamEnd> {
+async fn next(
+    session: &dyn Session,
+    view: View<Bus>,
+    mut changes: ViewChanges<Bus>,
+) -> Result<ViewChanges<Bus>, StreamEnd> {
     match changes.next().await {
         Ok(_) => Ok(changes),
         Err(StreamEnd::Lagged) => Ok(view.changes()),
+        // The bus stays open, because the application may still drop its guard.
+        Err(StreamEnd::RecoveryBlocked) if let Some(client) = session.client() => {
+            let may_recover = client.recovered(|| client.stalled_by().is_none()).await;
+            may_recover.then(|| view.changes()).ok_or(StreamEnd::Ended)
+        }
         Err(end) => Err(end),
     }
 }

@@ -32,6 +32,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use self::consumer::{Consumer, Consumers};
@@ -221,6 +222,7 @@ impl DistributedMessageBus {
             answers: BTreeMap::new(),
             one_way: BTreeSet::new(),
             lost: 0,
+            lost_at_close: JoinSet::new(),
             pickup_deadline: None,
             is_denied: false,
         };

@@ -86,20 +86,27 @@ impl Producer {
     }
 
     fn ask(&self, message: &(impl Serialize + ?Sized)) -> Result<Answer, BusError> {
-        let message = encode(message)?;
         let opened = self.bus.inner()?;
-        let reservation = BufferReservation::reserve(&opened.unfinished, charge(&message), self.buffer)
-            .ok_or(BusError::Busy)?;
         let (answer, receiver) = oneshot::channel();
         let number = Arc::new(AtomicU64::new(0));
-        let instruction = Instruction::Ask {
-            name: self.name.clone(),
-            message,
-            within: self.timeout,
-            number: number.clone(),
-            asking: PendingRequest { reservation, answer },
-        };
-        opened.instructions.send(instruction).map_err(|_| BusError::NotOpen)?;
+        let admitted = encode(message).and_then(|message| {
+            let reservation = BufferReservation::reserve(&opened.unfinished, charge(&message), self.buffer);
+            Ok((message, reservation.ok_or(BusError::Busy)?))
+        });
+        match admitted {
+            Ok((message, reservation)) => {
+                let instruction = Instruction::Ask {
+                    name: self.name.clone(),
+                    message,
+                    within: self.timeout,
+                    number: number.clone(),
+                    asking: PendingRequest { reservation, answer },
+                };
+                opened.instructions.send(instruction).map_err(|_| BusError::NotOpen)?;
+            }
+            // Report the error as the answer, so that the driver counts the request if it becomes one-way.
+            Err(error) => _ = answer.send(Err(error)),
+        }
         Ok(Answer { receiver, instructions: opened.instructions.downgrade(), number, stage: Stage::Unpolled })
     }
 }

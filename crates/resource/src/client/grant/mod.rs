@@ -4,6 +4,7 @@
 //! released. The resource's decision, or *verdict*, arrives in the command's reply, or in a later event if
 //! the request has to wait.
 
+mod encoded;
 pub(crate) mod hold;
 pub(crate) mod pending;
 mod request;

@@ -10,6 +10,7 @@ use atomix_session::{Guard, Session, Subscription};
 use thiserror::Error;
 use tokio::sync::watch;
 
+use super::encoded::Encoded;
 use super::pending::{Pending, Queued, Reply};
 use super::request::Request;
 use super::revocations::Revocations;
@@ -18,10 +19,9 @@ use crate::client::handle::{Handle, is_between_sessions};
 use crate::client::per_session::PerSession;
 use crate::client::retry::Backoff;
 use crate::client::waiting::{before, sleep_until};
-use crate::encoding::EncodingError;
 use crate::error::ResourceError;
 use crate::state::operation::{Apply, Operation};
-use crate::state::resource::{CodecOf, Resource, is_user_defined};
+use crate::state::resource::{Resource, is_user_defined};
 use crate::wire::grant::{GrantEvent, Refusal, Verdict, Wait};
 use crate::wire::revocation::notice_address;
 
@@ -191,8 +191,8 @@ impl<S: Granting> Requests<S> {
 
     /// Returns a future that requests a grant with `command`, and waits for it.
     ///
-    /// The request is submitted when you first poll the future. If the client recovers from a lost session,
-    /// the request is repeated in the new one. Dropping the future cancels the request, or releases the grant
+    /// The request is submitted when you first poll the future. If its session ends, use
+    /// [`Requests::recover_from`] to find out whether you can repeat it. Dropping the future cancels the request, or releases the grant
     /// if it was already issued.
     ///
     /// If you pass a `deadline`, the request times out at that time, even if the cluster is unreachable.
@@ -202,7 +202,7 @@ impl<S: Granting> Requests<S> {
     /// # Errors
     /// - Returns [`Denied::Refused`] if the resource rejects the request, for example because its queue is
     ///   full.
-    /// - Returns [`Denied::Resource`] if the request fails, for example because the client ends.
+    /// - Returns [`Denied::Resource`] if the request fails, for example because the session ends.
     #[track_caller]
     pub fn request<O>(self: &Arc<Self>, command: &O, deadline: Option<LocalTime>) -> Pending<S::Grant>
     where
@@ -210,35 +210,11 @@ impl<S: Granting> Requests<S> {
         O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
     {
         let location = Location::caller();
-        let attempt =
-            move |requests: &Arc<Self>, command: &O| requests.request_from(location, command, deadline);
-        Pending(Box::pin(self.when_polled(command, deadline, attempt)))
-    }
-
-    /// Returns a future that passes a copy of `command` to `attempt` when it is first polled, and again in
-    /// each new session.
-    fn when_polled<O, T, F, A>(
-        self: &Arc<Self>,
-        command: &O,
-        deadline: Option<LocalTime>,
-        attempt: A,
-    ) -> impl Future<Output = Result<T, Denied>> + Send + use<S, O, T, F, A>
-    where
-        O: Operation,
-        T: Send,
-        F: Future<Output = Result<T, Denied>> + Send,
-        A: Fn(&Arc<Self>, &O) -> F + Send + Sync,
-    {
-        let requests = self.clone();
-        let encoded = CodecOf::<S>::encode_request(&[], command, usize::MAX);
-        async move {
-            let encoded = encoded.map_err(EncodingError::of_operation)?;
-            let attempt = || {
-                let request = CodecOf::<S>::decode(&encoded).map(|command| attempt(&requests, &command));
-                async move { request.map_err(EncodingError::of_operation)?.await }
-            };
-            requests.keep_waiting_until(deadline, attempt).await
-        }
+        let (requests, command) = (self.clone(), Encoded::<S, O>::new(command));
+        Pending(Box::pin(async move {
+            let request = requests.request_from(location, &command.get()?, deadline);
+            request.await
+        }))
     }
 
     /// Immediately submits a request for a lock, permit or other grant. The request is attributed to
@@ -310,24 +286,16 @@ impl<S: Granting> Requests<S> {
         };
         let waiting_client = self.handle.waiting_client().filter(may_repeat).cloned();
         let is_deferred = self.handle.is_deferred();
-        // Keep the command in encoded form for later attempts, because its type may not be `Clone`.
-        let keep = || {
-            Some((
-                self.clone(),
-                self.handle.present(),
-                CodecOf::<S>::encode_request(&[], command, usize::MAX).ok()?,
-            ))
-        };
-        let kept = if is_deferred || waiting_client.is_some() { keep() } else { None };
+        let keep = || (self.clone(), self.handle.present(), Encoded::<S, O>::new(command));
+        let kept = (is_deferred || waiting_client.is_some()).then(keep);
         let first = (!is_deferred).then(|| attempt(self, command));
         async move {
             let mut result = match first {
                 Some(first) => Some(first.await),
                 None => None,
             };
-            let unencodable = || Err(ResourceError::Unencodable.into());
             let Some((requests, mut present, encoded)) = kept else {
-                return result.unwrap_or_else(unencodable);
+                return result.expect("only a deferred request has no first attempt");
             };
             loop {
                 if let Some(result) = result.take() {
@@ -349,10 +317,8 @@ impl<S: Granting> Requests<S> {
                 let time_up = sleep_until(present.session().clone(), deadline);
                 result = Some(match before(present.until_open(), time_up).await {
                     Some(Ok(())) => {
-                        match CodecOf::<S>::decode(&encoded).map(|command| attempt(&requests, &command)) {
-                            Ok(next) => next.await,
-                            Err(_) => return unencodable(),
-                        }
+                        let next = attempt(&requests, &encoded.get()?);
+                        next.await
                     }
                     Some(Err(error)) => Err(error.into()),
                     None => return Err(Denied::Refused(Refusal::TimedOut)),
@@ -404,7 +370,14 @@ impl<S: Granting> Requests<S> {
         S: Apply<O>,
         O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
     {
-        self.when_polled(command, deadline, move |requests, command| requests.pass(command, deadline))
+        let (requests, command) = (self.clone(), Encoded::<S, O>::new(command));
+        async move {
+            let attempt = || {
+                let request = command.get().map(|command| requests.pass(&command, deadline));
+                async move { request?.await }
+            };
+            requests.keep_waiting_until(deadline, attempt).await
+        }
     }
 
     /// Immediately submits a request for a lock, permit or other grant. The returned future resolves as soon

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_resource::grant::{Denied, Requests, Wait};
-use atomix_resource::{Consistency, Handle, Index, ResourceError};
+use atomix_resource::{Consistency, Handle, Index, ResourceError, Session};
+use futures_util::future::maybe_done;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::Mutex;
 
 use super::{DistributedTaskQueue, FullTask, TaskOptions};
 use crate::queue::error::QueueError;
@@ -78,14 +80,14 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         let queue = self.requests().clone();
         let task = self.new_task(task, options);
         let adding = task.map(|task| add_tracked(self.handle(), submission.with_headers(task)));
-        async move {
+        in_background(&**self.handle().session(), async move {
             let id = submission.end_with(async move { adding?.await }, |added| Some(added.id)).await?.id;
             outcome_of(&queue, id).await.map_err(|cause| {
                 let reason =
                     format!("task {id} was submitted, but its outcome can't be read, because {cause}");
                 ResourceError::Unknown(reason.into()).into()
             })
-        }
+        })
     }
 
     /// Submits a task and tells the queue to keep its outcome, which you can look up later with `track`. The
@@ -118,6 +120,23 @@ fn add_tracked(
         let call = queue.command(&command);
         async move { call.await?.1.map_err(noted) }
     })
+}
+
+/// Drives `wait` in the background until the application polls the returned future. Otherwise, an outcome could
+/// expire while the application awaits the outcomes of other tasks first.
+fn in_background<F>(session: &dyn Session, wait: F) -> impl Future<Output = F::Output> + Send + use<F>
+where
+    F: Future<Output: Send> + Send + 'static,
+{
+    let wait = Arc::new(Mutex::new(Box::pin(maybe_done(wait))));
+    let shared = wait.clone();
+    let background = session.spawn(Box::pin(async move { shared.lock().await.as_mut().await }));
+    async move {
+        drop(background);
+        let mut wait = wait.lock().await;
+        wait.as_mut().await;
+        wait.as_mut().take_output().expect("only this future takes the output")
+    }
 }
 
 /// Waits until a tracked task has finished. Returns the reason if its outcome can't be read.

@@ -56,6 +56,22 @@ impl Core {
         }
     }
 
+    /// Returns the connections for which [`Core::take_unconfirmed`] wouldn't return zero.
+    pub fn unconfirmed_links(&self) -> Vec<u64> {
+        self.unconfirmed.keys().copied().collect()
+    }
+
+    /// Returns the number of one-way requests that are lost unless this connection closed gracefully.
+    pub fn take_unconfirmed(&mut self, link: u64) -> u64 {
+        self.unconfirmed.remove(&link).unwrap_or(0)
+    }
+
+    pub(super) fn note_unconfirmed(&mut self, number: u64, link: u64) {
+        if self.requests.get(&number).is_some_and(|request| request.is_one_way) {
+            *self.unconfirmed.entry(link).or_default() += 1;
+        }
+    }
+
     /// Closes the connections from other clients, which would otherwise wait for replies that never come.
     fn dismiss_callers(&mut self) {
         let is_incoming = |_: &u64, state: &mut Link| matches!(state, Link::Caller(_) | Link::AwaitingHello);
@@ -90,23 +106,19 @@ impl Core {
 
     /// Finishes all outstanding requests because the bus is closing. Any responses and one-way requests that
     /// are still waiting are sent first.
-    ///
-    /// Returns the connection of each one-way request that was sent to another client and has no reply.
-    pub fn end_all(&mut self, now: Duration) -> Vec<u64> {
+    pub fn end_all(&mut self, now: Duration) {
         self.flush_one_way(now);
         for (link, state) in &mut self.connections.links {
             if let Link::Caller(caller) = state {
                 caller.flush(*link, &mut self.outputs);
             }
         }
-        let mut unanswered = Vec::new();
         for (number, request) in mem::take(&mut self.requests) {
-            if let (true, RequestStage::Sent { link, .. }) = (request.is_one_way, request.stage) {
-                unanswered.extend(link);
+            if let (true, RequestStage::Sent { link: Some(link), .. }) = (request.is_one_way, request.stage) {
+                *self.unconfirmed.entry(link).or_default() += 1;
             }
             self.outputs.push(Output::Ended(number, Err(closing_error(&request))));
         }
-        unanswered
     }
 
     /// Sends all unsent one-way requests to other clients that are already connected, ignoring their

@@ -210,6 +210,9 @@ pub struct Core {
     limits: BTreeSet<(Duration, Limit)>,
     outputs: Vec<Output>,
     closing: Option<Closing>,
+    /// For each connection, the number of one-way requests that ended while it was unknown whether they had
+    /// arrived. The driver finds out when the connection closes.
+    unconfirmed: BTreeMap<u64, u64>,
 }
 
 impl Core {
@@ -360,6 +363,7 @@ impl Core {
                 self.connections.forget(place, link);
                 let lost = self.sent_on(link);
                 for number in lost {
+                    self.note_unconfirmed(number, link);
                     self.end(number, Err(BusError::Disconnected));
                 }
                 // A `Ready` frame in response to our probe would normally cut short the penalty for a

@@ -104,12 +104,19 @@ impl Core {
             self.limits.insert((request.until, Limit::Request(number)));
             return;
         }
+        let silent = match stage {
+            RequestStage::Sent { link, at, .. } => {
+                link.filter(|link| self.connections.open(*link).is_some_and(|open| open.heard <= at))
+            }
+            _ => None,
+        };
+        if let Some(link) = silent {
+            self.note_unconfirmed(number, link);
+        }
         self.give_up(number, |share| share.lost(now));
         // If nothing arrived since the request was sent, the connection may be dead. Use a new one for later
         // requests to find out.
-        if let RequestStage::Sent { link: Some(link), at, .. } = stage
-            && self.connections.open(link).is_some_and(|open| open.heard <= at)
-        {
+        if let Some(link) = silent {
             self.retire(link);
         }
     }
