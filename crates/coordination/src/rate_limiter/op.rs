@@ -44,13 +44,35 @@ impl Digest {
         let hash = Sha256::digest(bytes);
         Digest(std::array::from_fn(|position| hash[position]))
     }
+
+    fn number(self) -> u128 {
+        u128::from_be_bytes(self.0)
+    }
+
+    fn from_number(number: u128) -> Self {
+        Digest(number.to_be_bytes())
+    }
+}
+
+/// A client gives its own IDs to the calls that may wait. They come in *series*, in which an ID is used only
+/// after the previous call has ended. Such an ID is 32 set bits, 64 bits that name the series, and a counter.
+impl Digest {
+    /// Returns the first ID of the series that is named after this hash.
+    pub(super) fn start_series(self) -> Self {
+        Digest::from_number((self.number() | u128::MAX << 96) & u128::MAX << 32)
+    }
+
+    /// Returns the next ID of this one's series, unless the series is used up.
+    pub(super) fn next_in_series(self) -> Option<Self> {
+        (self.number() as u32 != u32::MAX).then(|| Digest::from_number(self.number() + 1))
+    }
 }
 
 /// Compares digests as integers, which avoids a call to `memcmp` at each step through a tree.
 impl Ord for Digest {
     #[inline]
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        u128::from_be_bytes(self.0).cmp(&u128::from_be_bytes(other.0))
+        self.number().cmp(&other.number())
     }
 }
 

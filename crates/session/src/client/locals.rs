@@ -14,12 +14,14 @@ const FIRST_SWEEP: usize = 16;
 
 /// A table of values that a client's handles share with each other, keyed by resource path and type.
 ///
-/// The table only holds weak references, so it doesn't keep its values alive.
+/// The table only holds weak references to those values, so it doesn't keep them alive.
 #[derive(Default)]
 pub struct Locals(Mutex<LocalTable>);
 
 #[derive(Default)]
 struct LocalTable {
+    /// The values that live as long as the client.
+    kept: BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>,
     values: BTreeMap<(Arc<str>, TypeId), Weak<dyn Any + Send + Sync>>,
     /// The number of entries that remained after the last sweep. The next sweep runs when this has doubled.
     swept: usize,
@@ -52,6 +54,14 @@ impl ClosingDelay {
 }
 
 impl Locals {
+    /// Returns the client's only value of type `T`, which is kept until the client is dropped.
+    #[doc(hidden)]
+    pub fn kept<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
+        let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let value = table.kept.entry(TypeId::of::<T>()).or_insert_with(|| Arc::new(T::default()));
+        value.clone().downcast().unwrap_or_default()
+    }
+
     /// Returns the shared value of type `T` for `path`, creating it if necessary.
     ///
     /// An existing value is returned if it is still alive and `fits` returns `true` for it. Otherwise,

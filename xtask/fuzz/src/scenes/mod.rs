@@ -182,8 +182,13 @@ async fn rate_limiter(sessions: &Sessions) -> Played {
         .map(|it| open::<DistributedRateLimiter>(it, PATH, ()).with_rate(Rate::per_hour(3)));
     limiter.with_call_id("id").acquire("a", 3).await?;
     limiter.reset("b").await?;
-    drop(theirs.acquire("a", 1));
-    forget((theirs.acquire("a", 2), limiter.acquire_for("a", 1, HOUR), theirs.try_acquire("a", 1).await?));
+    let mut canceled = Box::pin(theirs.acquire("a", 1));
+    let (mut endless, mut timed) =
+        (Box::pin(theirs.acquire("a", 2)), Box::pin(limiter.acquire_for("a", 1, HOUR)));
+    let cx = &mut std::task::Context::from_waker(std::task::Waker::noop());
+    let _ = (canceled.as_mut().poll(cx), endless.as_mut().poll(cx), timed.as_mut().poll(cx));
+    drop(canceled);
+    forget((endless, timed, theirs.try_acquire("a", 1).await?));
     let _ = (limiter.peek("a", 1).await?, limiter.inspect().await?);
     Ok(())
 }

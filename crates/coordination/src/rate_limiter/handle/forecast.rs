@@ -33,6 +33,7 @@ const FLOODED: u8 = 8;
 const MAX_AT_ONE_INSTANT: u16 = 1_000;
 
 /// What to do with a call.
+#[derive(Clone, Copy)]
 pub(super) enum Step {
     Return(Decision),
     Read(Ticket),
@@ -210,7 +211,7 @@ impl Forecast {
         self.add(key, Note::new(standing, ticket));
     }
 
-    fn write(&mut self, call: &Call, now: LocalTime) -> Step {
+    pub(super) fn write(&mut self, call: &Call, now: LocalTime) -> Step {
         Step::Write(self.ticket(call.key, call.cost, now))
     }
 
@@ -267,4 +268,42 @@ fn rejection(call: &Call, standing: &Standing, time: ClusterTime) -> Decision {
     let retry_after =
         standing.ready_at(call.rate, call.cost.into()).since(time).max(Duration::from_millis(1));
     Decision::rejected(standing.remaining(call.rate, time).min(call.cost - 1), retry_after)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rate_limiter::Rate;
+    use crate::rate_limiter::op::Bucket;
+
+    const NOW: LocalTime = LocalTime::ZERO;
+
+    /// Returns a call for `cost` permits, and its rejection by a bucket that has one permit left.
+    fn call(cost: u64) -> (Acquire, Ruling) {
+        let call = Call { key: Digest::of("a"), rate: Rate::per_hour(3), cost, id: None };
+        let bucket = Bucket::default().charged(call.rate, 2, ClusterTime::ZERO);
+        let standing = Standing { bucket, ..Standing::default() };
+        (Acquire { call, wait_ms: 0 }, Ruling { is_permitted: false, standing })
+    }
+
+    fn written(forecast: &mut Forecast, cost: u64) -> Option<Ticket> {
+        if let Step::Write(ticket) = forecast.begin(&call(cost).0, NOW) { Some(ticket) } else { None }
+    }
+
+    #[test]
+    fn concurrent_calls_do_not_all_write_for_the_last_permit() {
+        let (mut forecast, (acquire, rejection)) = (Forecast::default(), call(2));
+        let ticket = written(&mut forecast, 2).unwrap();
+        _ = forecast.after_write(&acquire, ticket, rejection, NOW);
+        assert_eq!([1, 1, 1].map(|cost| written(&mut forecast, cost).is_some()), [true, false, false]);
+    }
+
+    #[test]
+    fn a_rejection_that_arrives_after_a_reset_is_forgotten() {
+        let (mut forecast, (acquire, rejection)) = (Forecast::default(), call(2));
+        let ticket = written(&mut forecast, 2).unwrap();
+        forecast.reset(acquire.call.key, NOW);
+        _ = forecast.after_write(&acquire, ticket, rejection, NOW);
+        assert!(written(&mut forecast, 3).is_some());
+    }
 }

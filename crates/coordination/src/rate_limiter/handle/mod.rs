@@ -1,29 +1,25 @@
 //! The client-side handle to a rate limiter.
 
 mod forecast;
+mod keep_waiting;
+mod own_id;
+mod sending;
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_resource::grant::{Denied, Refusal, Requests, Verdict};
+use atomix_resource::grant::{Requests, Wait};
 use atomix_resource::idempotency::{Keyable, KeyedRequest};
-use atomix_resource::{
-    Consistency, Handle, LocalTime, ResourceError, ResourceHandle, Session, Sharing, open,
-};
-use futures_lite::future::yield_now;
-use futures_util::future::Either;
+use atomix_resource::{Consistency, Handle, ResourceHandle, Session, Sharing, open};
 use parking_lot::Mutex;
 
-use self::forecast::{Forecast, Step, Ticket, peeked};
+use self::forecast::{Forecast, peeked};
+use self::sending::Shared;
 use super::error::RateLimitError;
-use super::op::{Acquire, Call, Digest, Inspect, Inspection, Peek, Reset, Ruling};
-use super::rate::{Rate, milliseconds};
+use super::op::{Call, Digest, Inspect, Inspection, Reset};
+use super::rate::Rate;
 use super::state::RateLimiter;
-
-/// How long a timed wait may overrun its limit. Giving up exactly on time would waste the permits of a call
-/// that is served at the last moment.
-const GRACE: Duration = Duration::from_secs(1);
 
 /// Whether a rate limiter permitted a call, and what that leaves for further calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,18 +76,12 @@ pub struct DistributedRateLimiter {
     keyed: Option<KeyedRequest>,
 }
 
-/// The state that all of a client's handles to one limiter share.
-struct Shared {
-    requests: Arc<Requests<RateLimiter>>,
-    forecast: Mutex<Forecast>,
-}
-
 /// # Taking permits
 impl DistributedRateLimiter {
     /// Takes `cost` permits from the bucket of `key` if they are free now, and otherwise takes none.
     ///
-    /// The call is also rejected while other calls are waiting for the same key. If you drop the future, the
-    /// call may still be charged.
+    /// The call is also rejected while other calls are waiting for the same bucket. It starts when you first
+    /// poll the future, and may still be charged if you drop the future after that.
     ///
     /// # Errors
     /// - [`RateLimitError::InvalidRate`] or [`RateLimitError::InvalidCost`] if the call can never be
@@ -110,7 +100,11 @@ impl DistributedRateLimiter {
     /// Waits until the bucket of `key` has `cost` permits, and takes them.
     ///
     /// The waiting calls of all clients are served in the order of their arrival, so cheap calls can't starve
-    /// an expensive one.
+    /// an expensive one. A call joins the line when you first poll the future.
+    ///
+    /// If the session is lost and the client recovers, the call joins the line again in the next session. It
+    /// isn't charged again if its permits were granted just before the loss. A call that is made inside
+    /// `guard.run` or a handler ends with its session instead.
     ///
     /// # Cancel safety
     /// If you drop the future, the call loses its place in line and isn't charged. Only permits that were
@@ -124,9 +118,8 @@ impl DistributedRateLimiter {
         key: &str,
         cost: u64,
     ) -> impl Future<Output = Result<(), RateLimitError>> + Send + use<> {
-        let pass = |call| self.shared.requests.pass(&Acquire { call, wait_ms: u64::MAX }, None);
-        let passing = self.call(key, cost).map(pass);
-        async move { passing?.await.map(drop).map_err(RateLimitError::of) }
+        let (shared, call) = (self.shared.clone(), self.call(key, cost));
+        async move { shared.wait_in_line(call?, Wait::Forever).await.map(drop).map_err(RateLimitError::of) }
     }
 
     /// Like [`DistributedRateLimiter::acquire`], but waits only if the call's turn is expected within
@@ -144,24 +137,8 @@ impl DistributedRateLimiter {
         cost: u64,
         limit: Duration,
     ) -> impl Future<Output = Result<Decision, RateLimitError>> + Send + use<> {
-        let shared = &self.shared;
-        let begun = self.call(key, cost).map(|call| {
-            let (acquire, now) = (Acquire { call, wait_ms: milliseconds(limit) }, shared.now());
-            let until = now + limit.saturating_add(GRACE);
-            let step = shared.forecast.lock().begin(&acquire, now);
-            match step {
-                Step::Write(ticket) => Either::Left(shared.write(acquire, ticket, until)),
-                Step::Read(ticket) => {
-                    Either::Right(Either::Left(Box::pin(shared.read_first(acquire, ticket, until))))
-                }
-                Step::Return(decision) => Either::Right(Either::Right(async move {
-                    // A loop of rejected calls must not keep the runtime from running other tasks.
-                    yield_now().await;
-                    Ok(decision)
-                })),
-            }
-        });
-        async move { begun?.await }
+        let (shared, call) = (self.shared.clone(), self.call(key, cost));
+        async move { shared.decide(call?, limit).await }
     }
 
     /// Returns whether a call would be permitted now, without taking any permits.
@@ -268,68 +245,6 @@ impl DistributedRateLimiter {
     ) -> impl Future<Output = Result<Self, RateLimitError>> + Send + use<> {
         let opening = rate.check(1).map(|()| open::<Self>(session, path, &(), Sharing::Shared));
         async move { Ok(opening?.await?.with_rate(rate)) }
-    }
-}
-
-impl Shared {
-    fn handle(&self) -> &Handle<RateLimiter> {
-        self.requests.handle()
-    }
-
-    fn now(&self) -> LocalTime {
-        self.handle().session().now()
-    }
-
-    fn read(&self, call: &Call) -> atomix_resource::Call<Ruling> {
-        self.handle().query(&Peek { key: call.key, id: call.id }, Consistency::Linearizable)
-    }
-
-    /// Reads the key immediately, and then sends the call unless it would be rejected.
-    fn read_first(
-        self: &Arc<Self>,
-        acquire: Acquire,
-        ticket: Ticket,
-        until: LocalTime,
-    ) -> impl Future<Output = Result<Decision, RateLimitError>> + Send + use<> {
-        let (shared, read) = (self.clone(), self.read(&acquire.call));
-        async move {
-            let (read, now) = (read.await?.1, shared.now());
-            let step = shared.forecast.lock().after_read(&acquire, ticket, read, now);
-            match step {
-                Step::Return(decision) => Ok(decision),
-                Step::Read(ticket) | Step::Write(ticket) => shared.write(acquire, ticket, until).await,
-            }
-        }
-    }
-
-    /// Sends the call immediately. If it has to wait, it gives up at `until`.
-    fn write(
-        self: &Arc<Self>,
-        acquire: Acquire,
-        ticket: Ticket,
-        until: LocalTime,
-    ) -> impl Future<Output = Result<Decision, RateLimitError>> + Send + use<> {
-        let ruling = if acquire.wait_ms == 0 {
-            let command = self.handle().command(&acquire);
-            Either::Left(async move {
-                match command.await? {
-                    (index, Verdict::Granted(ruling)) => Ok((index, ruling)),
-                    (_, Verdict::Refused(refusal)) => Err(Denied::Refused(refusal)),
-                    (_, Verdict::Waiting) => Err(ResourceError::Undecodable.into()),
-                }
-            })
-        } else {
-            Either::Right(self.requests.pass(&acquire, Some(until)))
-        };
-        let shared = self.clone();
-        async move {
-            let (result, now) = (ruling.await, shared.now());
-            match result {
-                Ok((_, ruling)) => Ok(shared.forecast.lock().after_write(&acquire, ticket, ruling, now)),
-                Err(Denied::Refused(Refusal::TimedOut)) => Ok(Decision::rejected(0, GRACE)),
-                Err(denied) => Err(RateLimitError::of(denied)),
-            }
-        }
     }
 }
 

@@ -13,7 +13,6 @@ fn flood(rate: Rate, clients: usize, concurrent: usize, has_ids: bool) -> (u64, 
             Some(id) => limiter.with_call_id(&id.to_string()).try_acquire("a", 1),
             None => limiter.try_acquire("a", 1),
         };
-        // All calls start before any of them sees its response.
         let calls = Vec::from_iter(limiters.iter().cycle().take(clients * concurrent).map(&mut begin));
         permitted += calls.into_iter().map(decided).filter(Decision::is_permitted).count() as u64;
         loopback.advance(MS);
@@ -71,10 +70,8 @@ fn a_rejection_does_not_affect_smaller_costs_or_outlast_a_reset() {
     loopback.advance(100 * MS);
     assert!(take(&limiter, "a", 3).is_permitted());
 
-    // The response to a call from before the client's own reset arrives after it.
-    let earlier = other.try_acquire("a", 1);
+    assert!(!take(&other, "a", 1).is_permitted());
     ready(other.reset("a")).unwrap();
-    assert!(!decided(earlier).is_permitted());
     assert!(take(&other, "a", 3).is_permitted());
 }
 

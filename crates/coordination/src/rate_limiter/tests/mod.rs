@@ -2,6 +2,7 @@
 
 mod floods;
 mod model;
+mod recovery;
 mod waiting;
 
 use std::pin::{Pin, pin};
@@ -26,6 +27,13 @@ fn open(loopback: &Loopback, rate: Rate) -> DistributedRateLimiter {
 
 fn poll<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
     future.poll(&mut Context::from_waker(Waker::noop()))
+}
+
+/// Polls a call once, which sends it.
+fn started<F: Future>(call: F) -> impl Future<Output = F::Output> {
+    let mut call = Box::pin(call);
+    let first = poll(call.as_mut());
+    async move { if let Poll::Ready(result) = first { result } else { call.await } }
 }
 
 /// Returns the result of a call that doesn't wait. A call that the client rejects itself yields once.

@@ -1,0 +1,108 @@
+//! Sends a handle's calls to the servers, unless the [forecast](super::forecast) can reject them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use atomix_resource::grant::{Denied, Refusal, Requests, Verdict, Wait};
+use atomix_resource::{Consistency, Handle, LocalTime, ResourceError};
+use futures_lite::future::yield_now;
+use parking_lot::Mutex;
+
+use super::Decision;
+use super::forecast::{Forecast, Step, Ticket};
+use super::keep_waiting::KeepWaiting as _;
+use super::own_id::OwnId;
+use crate::rate_limiter::error::RateLimitError;
+use crate::rate_limiter::op::{Acquire, Call, Peek, Ruling};
+use crate::rate_limiter::rate::milliseconds;
+use crate::rate_limiter::state::RateLimiter;
+
+/// How long a timed wait may overrun its limit. Giving up exactly on time would waste the permits of a call
+/// that is served at the last moment.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// The state that all of a client's handles to one limiter share.
+pub(super) struct Shared {
+    pub(super) requests: Arc<Requests<RateLimiter>>,
+    pub(super) forecast: Mutex<Forecast>,
+}
+
+impl Shared {
+    pub(super) fn handle(&self) -> &Handle<RateLimiter> {
+        self.requests.handle()
+    }
+
+    pub(super) fn now(&self) -> LocalTime {
+        self.handle().session().now()
+    }
+
+    pub(super) fn read(&self, call: &Call) -> atomix_resource::Call<Ruling> {
+        self.handle().query(&Peek { key: call.key, id: call.id }, Consistency::Linearizable)
+    }
+
+    /// Decides a call that may wait for `limit`.
+    pub(super) async fn decide(&self, call: Call, limit: Duration) -> Result<Decision, RateLimitError> {
+        let (acquire, start) = (Acquire { call, wait_ms: milliseconds(limit) }, self.now());
+        let patience = limit.saturating_add(GRACE);
+        let mut step = self.forecast.lock().begin(&acquire, start);
+        let ticket = loop {
+            match step {
+                Step::Write(ticket) => break ticket,
+                Step::Read(ticket) => step = Box::pin(self.read_first(&acquire, ticket)).await?,
+                Step::Return(decision) => {
+                    // A loop of rejected calls must not keep the runtime from running other tasks.
+                    yield_now().await;
+                    return Ok(decision);
+                }
+            }
+        };
+        let ruling = if limit.is_zero() {
+            self.write(&acquire).await
+        } else {
+            let left = milliseconds(patience.saturating_sub(self.now().since(start)));
+            Box::pin(self.wait_in_line(call, Wait::Milliseconds(left.max(1)))).await
+        };
+        let now = self.now();
+        match ruling {
+            Ok(ruling) => Ok(self.forecast.lock().after_write(&acquire, ticket, ruling, now)),
+            Err(Denied::Refused(Refusal::TimedOut)) => Ok(Decision::rejected(0, GRACE)),
+            Err(denied) => Err(RateLimitError::of(denied)),
+        }
+    }
+
+    /// Reads the call's bucket, and returns the next step.
+    async fn read_first(&self, acquire: &Acquire, ticket: Ticket) -> Result<Step, ResourceError> {
+        let (read, now) = (self.read(&acquire.call).await, self.now());
+        match read {
+            Ok((_, read)) => Ok(self.forecast.lock().after_read(acquire, ticket, read, now)),
+            // The read only saves a write, and a write that waits can outlast the session.
+            Err(_) if acquire.wait_ms > 0 => Ok(self.forecast.lock().write(&acquire.call, now)),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Sends a call that doesn't wait.
+    async fn write(&self, acquire: &Acquire) -> Result<Ruling, Denied> {
+        match self.handle().command(acquire).await?.1 {
+            Verdict::Granted(ruling) => Ok(ruling),
+            Verdict::Refused(refusal) => Err(Denied::Refused(refusal)),
+            Verdict::Waiting => Err(ResourceError::Undecodable.into()),
+        }
+    }
+
+    /// Sends a call that may wait, and sends it again in each new session. `patience` includes [`GRACE`].
+    pub(super) async fn wait_in_line(&self, mut call: Call, patience: Wait) -> Result<Ruling, Denied> {
+        // The permits may be granted just as the session ends, so the servers must recognize the repetition.
+        let own = call.id.is_none().then(|| OwnId::new(&**self.handle().session())).flatten();
+        call.id = call.id.or(own.as_ref().map(|own| own.id));
+        let attempt = |left, until| {
+            let wait_ms = match left {
+                Wait::No => 0,
+                Wait::Milliseconds(left) => left.saturating_sub(milliseconds(GRACE)),
+                Wait::Forever => u64::MAX,
+            };
+            self.requests.pass(&Acquire { call, wait_ms }, until)
+        };
+        Ok(self.requests.keep_waiting(patience, attempt).await?.1)
+    }
+}
