@@ -50,7 +50,8 @@ macro_rules! call_params {
             /// How many permits refill in each period.
             #[param(minimum = 1, maximum = 9007199254740991_u64)]
             limit: u64,
-            /// The length of the period, which can be up to 366 days.
+            /// The length of the period, which can be up to 366 days. A key has separate permits for each
+            /// period.
             #[param(minimum = 1, maximum = 31622400000_u64)]
             period_ms: u64,
             /// How many permits a key can save up. The default is `limit`.
@@ -191,7 +192,7 @@ async fn peek_rate_limit(
     Ok(Json(caller.find(&path, peek).await?.map_or(unused, RateDecision::from)))
 }
 
-/// Refills the permits of a key.
+/// Refills the permits of a key, for all periods.
 ///
 /// Other clients and servers may keep rejecting the key for up to 100 ms.
 #[utoipa::path(post, path = "/v1/rate-limiters/reset/{*path}", tag = "rate-limiters", params(At, Reset), responses(

@@ -1,5 +1,7 @@
 //! Tests the routes for rate limiters.
 
+use std::time::Duration;
+
 use atomix::{Cluster, Rate};
 use atomix_http::Gateway;
 use serde_json::json;
@@ -30,7 +32,7 @@ async fn callers_share_a_limit_with_rust_clients() {
         json!({"permitted": true, "remaining": 1, "retry_after_ms": 0})
     );
     atomix
-        .rate_limiter("/r", Rate::per_second(1).with_burst(2))
+        .rate_limiter("/r", Rate::new(2, Duration::from_secs(2)))
         .await
         .unwrap()
         .acquire("a", 1)

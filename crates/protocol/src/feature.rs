@@ -183,7 +183,7 @@ features! {
     /// A message bus publishes a registration even if it is unchanged, so that its client can wait until the
     /// other clients have it.
     BusRepeats: "(0.2.0 bus repeats)", V0_2_0, Registry;
-    /// A rate limiter keeps a bucket for each key and period, and its latest rate applies to waiting calls.
+    /// A rate limiter keeps a bucket for each key and period, and a higher limit applies to waiting calls.
     RateLimits: "(0.3.0 rate limits)", V0_3_0, Registry;
     /// An import can make the numbers of log entries skip as far as a restore does.
     FarSkips: "(0.3.0 far skips)", V0_3_0, Registry;

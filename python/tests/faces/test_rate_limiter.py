@@ -97,6 +97,23 @@ async def test_waiters_are_paced_even_beyond_one_requests_wait(
     assert time.monotonic() - began > 0.49
 
 
+async def test_a_waiter_holds_up_neither_another_period_nor_a_higher_limit(
+    relay: Relay, path: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("atomix_client._core.limiting.WAITERS", 1)
+    monkeypatch.setattr("atomix_client._core.limiting.SPARE_WAIT", 900)
+    async with Client(relay.url) as far:
+        slow = far.rate_limiter(path, 1, 600)
+        await slow.acquire("k")
+
+        async def use_other_rates() -> None:
+            await until(lambda: acquisitions(relay) >= 2)
+            await far.rate_limiter(path, 1, 1).acquire("k", timeout=WAIT)
+            await far.rate_limiter(path, 600_000, 600).acquire("k", timeout=WAIT)
+
+        await together(lambda: slow.acquire("k"), use_other_rates)
+
+
 async def test_a_wait_ends_at_its_timeout_or_when_the_client_closes(
     relay: Relay, path: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -14,7 +14,7 @@ pub(crate) struct LimitedCall {
     pub(crate) look: ResourceQuery,
     /// What is limited, such as a user or a host. Each key has its own permits
     pub(crate) key: String,
-    /// How fast the permits refill, such as 10/s or 100/5m
+    /// How fast the permits refill, such as 10/s or 100/5m. A key has separate permits for each period
     #[arg(long, value_name = "NUMBER/PERIOD", value_parser = rate)]
     pub(crate) rate: (u64, Duration),
     /// How many permits a key can save up [default: the number in --rate]

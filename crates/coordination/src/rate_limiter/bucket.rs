@@ -17,7 +17,7 @@ use super::rate::Rate;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bucket {
     /// The time of the last permitted call.
-    charged_at: ClusterTime,
+    pub(super) charged_at: ClusterTime,
     /// The units that were missing after that call.
     used: u128,
     /// The period of that call's rate, which defines the size of a unit.
@@ -63,12 +63,12 @@ impl Bucket {
     }
 }
 
-/// The state of a key at one moment.
+/// The state of a bucket and its line at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Standing {
     /// The moment that this value describes.
     pub time: ClusterTime,
-    /// The key's bucket.
+    /// The bucket.
     pub bucket: Bucket,
     /// The total cost of the calls that are waiting in line.
     pub queued: u128,
@@ -85,6 +85,22 @@ impl Standing {
         let needed = self.bucket.used_at(rate, self.time).saturating_add(wanted);
         // The result is always in the future, so that no call overtakes the line.
         refilled(rate, self.time, needed.saturating_sub(units(rate, rate.burst)).max(1))
+    }
+
+    /// Returns whether calls are still waiting although `rate` would have served some of them. A call with
+    /// that rate must then reach the servers, which pass its rate on to the waiting calls.
+    pub(super) fn is_held_up(&self, rate: Rate) -> bool {
+        self.queued > 0 && self.bucket.ready_at(rate, self.queued.min(rate.burst.into())) < self.time
+    }
+
+    /// Returns the state that a call with `rate` would find, if that rate serves the whole line immediately.
+    pub(super) fn hurried_by(self, rate: Rate) -> Self {
+        match u64::try_from(self.queued) {
+            Ok(cost) if cost <= rate.burst && self.is_held_up(rate) => {
+                Standing { bucket: self.bucket.charged(rate, cost, self.time), queued: 0, ..self }
+            }
+            _ => self,
+        }
     }
 
     /// Returns how many permits a new call could take at `time`.

@@ -21,9 +21,9 @@ assert!(logins.peek("ada", 2).await?.is_permitted());
 //!
 //! # The guarantee
 //!
-//! Take any interval of real time of length `T`, and the calls for one key that start and are permitted
-//! within it. Their costs add up to at most `burst + limit × (T + 1 ms) / period`, unless the key was reset.
-//! `T` is measured by the leaders' monotonic clocks, and the clients' clocks don't matter.
+//! Take any interval of real time of length `T`, and the calls for one key and period that start and are
+//! permitted within it. Their costs add up to at most `burst + limit × (T + 1 ms) / period`, unless the key
+//! was reset. `T` is measured by the leaders' monotonic clocks, and the clients' clocks don't matter.
 //!
 //! The bound also holds across leader changes and restarts, because each permit is committed to the log
 //! before the call returns. Buckets don't refill while the cluster has no leader. A cluster that was restored
@@ -32,12 +32,21 @@ assert!(logins.peek("ada", 2).await?.is_permitted());
 //! The limiter controls when calls are permitted. If your task is delayed afterward, its request can reach
 //! the other system closer to the next one.
 //!
+//! # Several rates
+//!
+//! A key has a separate bucket for each period. To enforce two limits together, such as one per second and
+//! one per day, acquire a permit with each of the two rates. Beyond 16 periods, a key's further periods share
+//! one bucket.
+//!
 //! # Changing the rate
 //!
-//! The servers don't store a rate, because each call carries the rate of its handle. A new rate therefore
-//! takes effect immediately, and the permits that a key has already used count toward it. While two releases
-//! use different rates for one key, the bound holds for the larger burst and the faster rate. To enforce two
-//! limits together, such as one per second and one per day, you must use two keys or two limiters.
+//! The servers don't store a rate, because each call carries the rate of its handle. A new limit or burst
+//! therefore takes effect immediately, and the permits that a key has already used count toward it. A higher
+//! one also applies to the calls that are already waiting. While two releases use different rates for one
+//! bucket, the bound holds for the larger burst and the higher limit.
+//!
+//! A new period starts with a full bucket. To change a rate without granting a fresh burst, you must keep its
+//! period.
 //!
 //! # Rejections are cheap
 //!

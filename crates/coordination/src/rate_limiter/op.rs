@@ -3,6 +3,8 @@
 //! These types are part of the wire format. A released operation must never change, and a new operation gets
 //! the next unused number.
 
+use std::ops::{Range, RangeInclusive};
+
 use atomix_resource::grant::Verdict;
 use atomix_resource::{Sequence, operations};
 use serde::{Deserialize, Serialize};
@@ -21,15 +23,17 @@ operations! {
         /// Cancels an earlier [`Acquire`] from the same resource instance. Returns whether that call was
         /// still waiting.
         2: Leave(request: Sequence) -> bool [for_readers, frees],
-        /// Refills the bucket of a key.
+        /// Refills all buckets of a key.
         3: Reset(key: Digest) -> () [frees],
     }
     queries {
-        /// Returns the state of a key. The ruling is a permit only if the call with this ID was already
-        /// charged.
+        /// Like [`PeekCall`], but for the key's most recently used bucket, whatever its period.
         4: Peek(key: Digest, id: Option<Digest>) -> Ruling,
         /// Returns the number of keys and of waiting calls.
         5: Inspect() -> Inspection,
+        /// Returns the state of a call's bucket. The ruling is a permit only if the call has an ID and was
+        /// already charged.
+        7: PeekCall(call: Call) -> Ruling,
     }
     close { 6 }
 }
@@ -54,12 +58,33 @@ impl Digest {
     }
 }
 
+/// Each of a key's buckets is named by the key's hash, with the period in place of its last 40 bits. The
+/// buckets are therefore adjacent in an ordered map, along with the *shared* bucket that the hash itself
+/// names.
+impl Digest {
+    const PERIOD_BITS: u128 = (1 << 40) - 1;
+
+    fn with_period(self, period_ms: u128) -> Self {
+        Digest::from_number(self.number() & !Self::PERIOD_BITS | period_ms & Self::PERIOD_BITS)
+    }
+
+    /// Returns the names of all buckets that belong to the same key as this one.
+    pub(super) fn buckets(self) -> RangeInclusive<Self> {
+        self.with_period(0)..=self.with_period(Self::PERIOD_BITS)
+    }
+}
+
 /// A client gives its own IDs to the calls that may wait. They come in *series*, in which an ID is used only
 /// after the previous call has ended. Such an ID is 32 set bits, 64 bits that name the series, and a counter.
 impl Digest {
     /// Returns the first ID of the series that is named after this hash.
     pub(super) fn start_series(self) -> Self {
         Digest::from_number((self.number() | u128::MAX << 96) & u128::MAX << 32)
+    }
+
+    /// Returns the earlier IDs of this one's series, or `None` if the ID isn't part of a series.
+    pub(super) fn earlier_in_series(self) -> Option<Range<Self>> {
+        (self.start_series().number() >> 32 == self.number() >> 32).then(|| self.start_series()..self)
     }
 
     /// Returns the next ID of this one's series, unless the series is used up.
@@ -96,12 +121,19 @@ pub struct Call {
     pub id: Option<Digest>,
 }
 
+impl Call {
+    /// Returns the name of the bucket for this call's key and period.
+    pub(super) fn bucket(&self) -> Digest {
+        self.key.with_period(self.rate.period_ms.into())
+    }
+}
+
 /// The servers' decision on a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ruling {
     /// Whether the call has its permits.
     pub is_permitted: bool,
-    /// The state of the key after the call.
+    /// The state of the bucket after the call.
     pub standing: Standing,
 }
 

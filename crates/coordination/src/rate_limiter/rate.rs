@@ -86,6 +86,11 @@ impl Rate {
         self.burst
     }
 
+    /// Returns this rate with the higher limit and the larger burst of two rates that have the same period.
+    pub(super) fn at_least(self, other: Rate) -> Self {
+        Rate { limit: self.limit.max(other.limit), burst: self.burst.max(other.burst), ..self }
+    }
+
     /// Checks that this rate is valid, and that it can ever permit a call of the given cost.
     ///
     /// # Errors

@@ -16,7 +16,8 @@ MEMORY_TIME = 0.1
 """Maximum seconds that a rejection is remembered, and so that another client's `reset` can go unnoticed."""
 MEMORY_SIZE = 1024
 WAITERS = 32
-"""The most callers that wait in the cluster for one key. Each needs a connection, so others wait locally."""
+"""The most callers that wait in the cluster with one key and rate. Each needs a connection, so others
+wait locally."""
 SPARE_WAIT = 30.0
 """Seconds that a request offers to wait beyond its expected turn. It limits the wait for a frozen server."""
 LONGEST_WAIT = 3600.0
@@ -33,7 +34,7 @@ class Acquisition(Request):
 
     def __init__(self, path: str, query: Mapping[str, object], until: float = 0) -> None:
         super().__init__("POST", f"rate-limiters/acquire{path}", query)
-        self.place = (path, query["key"])
+        self.place = (path, *(query[name] for name in ("key", "limit", "period_ms", "burst")))
         self.until = until
         self.longest_wait = SPARE_WAIT
         self._plain_target = self.target

@@ -41,7 +41,9 @@ class RateLimiter(Handle):
     permits plus those that were refilled. If a partner's limit is strict, keep `limit + burst` within it.
 
     The limiter uses the cluster's time, so your machines' clocks don't matter. It doesn't store the rate,
-    which is sent with each call, and it forgets a key once its bucket is full again.
+    which is sent with each call, and it forgets a key once its bucket is full again. A key has a separate
+    bucket for each period, so two handles can enforce a limit per second and a limit per day. If you change
+    `period`, every key starts with a full bucket.
 
     The client's own retries don't charge a call twice, unless an outage delays one by more than a minute.
     """
@@ -115,7 +117,7 @@ class RateLimiter(Handle):
         return decision_of(read(self._link, request))
 
     def reset(self, key: str | int | UUID) -> None:
-        """Refills the bucket of `key`, for example after a successful login."""
+        """Refills all buckets of `key`, for example after a successful login."""
         request = Request("POST", f"rate-limiters/reset{self.path}", {"key": _text(key)})
         limiters = self._link.local.limiters
         try:

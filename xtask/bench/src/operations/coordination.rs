@@ -121,7 +121,7 @@ fn latch(stage: Stage, size: u32) -> Scene {
 /// Each key has used one of its two permits, and clients wait for the first key.
 fn rate_limiter(stage: Stage, size: u32) -> Scene {
     const DAY_MS: u64 = 86_400_000;
-    let digest = |number: u32| u128::from(number).to_be_bytes();
+    let digest = |number: u32| (u128::from(number) << 64).to_be_bytes();
     let call = |key, cost: u64, wait_ms: u64| (digest(key), (2_u64, DAY_MS, 2_u64), cost, NONE, wait_ms);
     let mut scene = Scene::new(stage, "std/rate-limiter", ());
     let (me, keys) = (scene.me, ITEMS * size);
@@ -138,6 +138,7 @@ fn rate_limiter(stage: Stage, size: u32) -> Scene {
     scene.command(3, "Reset", me, digest(keys / 2));
     scene.query(4, "Peek", (digest(keys / 2), NONE)).gives(false);
     scene.query(5, "Inspect", ()).gives(u64::from(keys));
+    scene.query(7, "PeekCall", (digest(keys / 2), (2_u64, DAY_MS, 2_u64), 1_u64, NONE)).gives(false);
     scene.endings(Some(6), *waiter);
     scene
 }

@@ -1,8 +1,8 @@
 //! Predicts which calls the servers would reject, to keep a flood of them out of the log.
 //!
-//! The client keeps a *note* with the last known state of each key that was rejected. Other clients can only
-//! take permits, apart from a reset or a canceled wait, so a call that the note rejects would be rejected by
-//! the servers too. A prediction never permits a call, so a wrong one can't exceed the limit.
+//! The client keeps a *note* with the last known state of each bucket that rejected a call. Other clients can
+//! only take permits, apart from a reset or a canceled wait, so a call that the note rejects would be
+//! rejected by the servers too. A prediction never permits a call, so a wrong one can't exceed the limit.
 //!
 //! A read sees the time of the last log entry, which can be a second old. The client therefore advances
 //! cluster time with its own clock, and that is also why it can't keep rejecting on an idle cluster.
@@ -116,7 +116,7 @@ impl Forecast {
     /// Returns the first step of a call.
     pub(super) fn begin(&mut self, Acquire { call, wait_ms }: &Acquire, now: LocalTime) -> Step {
         let time = self.time(now);
-        let needs_read = match self.notes.get_mut(&call.key) {
+        let needs_read = match self.notes.get_mut(&call.bucket()) {
             None => self.streak >= FLOODED,
             Some(note) => {
                 let predicted = note.predict(call, time, self.seed);
@@ -131,7 +131,7 @@ impl Forecast {
                 is_rejected || note.losses >= CONTESTED
             }
         };
-        if needs_read { Step::Read(self.ticket(call.key, 0, now)) } else { self.write(call, now) }
+        if needs_read { Step::Read(self.read(call, now)) } else { self.write(call, now) }
     }
 
     /// Returns the step that follows a read, which is never another read.
@@ -148,17 +148,17 @@ impl Forecast {
             return Step::Return(Decision::permitted(standing.remaining(call.rate, time)));
         }
         let mut new = Note::new(standing, ticket);
-        let known = self.notes.get_mut(&call.key);
+        let known = self.notes.get_mut(&call.bucket());
         let is_new = known.is_none();
         let note = known.unwrap_or(&mut new);
         note.update(standing, ticket);
         let predicted = note.predict(call, time, self.seed);
-        if predicted.retry_after <= Duration::from_millis(*wait_ms) {
+        if predicted.retry_after <= Duration::from_millis(*wait_ms) || standing.is_held_up(call.rate) {
             return self.write(call, now);
         }
         (note.rejected_at, note.rejected_at_that_instant) = (now, 0);
         if is_new {
-            self.add_rejected(call.key, new);
+            self.add_rejected(call, new);
         }
         Step::Return(predicted)
     }
@@ -178,12 +178,12 @@ impl Forecast {
         }
         let time = self.observe(standing.time, now);
         let remaining = standing.remaining(call.rate, standing.time);
-        let Some(note) = self.notes.get_mut(&call.key) else {
+        let Some(note) = self.notes.get_mut(&call.bucket()) else {
             if is_permitted {
                 self.streak = self.streak.saturating_sub(2);
                 return Decision::permitted(remaining);
             }
-            self.add_rejected(call.key, Note { losses: 1, ..Note::new(standing, ticket) });
+            self.add_rejected(call, Note { losses: 1, ..Note::new(standing, ticket) });
             return rejection(call, &standing, time);
         };
         // The response to a call that has waited includes later writes too, which would then count twice.
@@ -193,7 +193,7 @@ impl Forecast {
         if is_permitted {
             note.losses = note.losses.saturating_sub(1);
             if now > note.rejected_at + CALM {
-                self.notes.remove(&call.key);
+                self.notes.remove(&call.bucket());
             }
             return Decision::permitted(remaining);
         }
@@ -203,39 +203,48 @@ impl Forecast {
         Decision { retry_after: exact.retry_after.max(predicted.retry_after), ..exact }
     }
 
-    /// Records that this client is resetting a key. The note keeps earlier responses from bringing back the
-    /// old bucket.
+    /// Records that this client is resetting a key. It leaves a note under the key itself, which keeps
+    /// earlier responses from bringing back the old buckets.
     pub(super) fn reset(&mut self, key: Digest, now: LocalTime) {
         let standing = Standing { time: self.time(now), ..Standing::default() };
+        for name in Vec::from_iter(self.notes.range(key.buckets()).map(|(name, _)| *name)) {
+            self.notes.remove(&name);
+        }
         let ticket = self.ticket(key, 0, now);
         self.add(key, Note::new(standing, ticket));
     }
 
-    pub(super) fn write(&mut self, call: &Call, now: LocalTime) -> Step {
-        Step::Write(self.ticket(call.key, call.cost, now))
+    pub(super) fn read(&mut self, call: &Call, now: LocalTime) -> Ticket {
+        self.ticket(call.bucket(), 0, now)
     }
 
-    fn ticket(&mut self, key: Digest, cost: u64, sent: LocalTime) -> Ticket {
+    pub(super) fn write(&mut self, call: &Call, now: LocalTime) -> Step {
+        Step::Write(self.ticket(call.bucket(), call.cost, now))
+    }
+
+    fn ticket(&mut self, name: Digest, cost: u64, sent: LocalTime) -> Ticket {
         self.serial += 1;
-        let written = self.notes.get_mut(&key).map_or(0, |note| {
+        let written = self.notes.get_mut(&name).map_or(0, |note| {
             note.written += u128::from(cost);
             note.written
         });
         Ticket { serial: self.serial, sent, written }
     }
 
-    fn add_rejected(&mut self, key: Digest, note: Note) {
+    fn add_rejected(&mut self, call: &Call, note: Note) {
         self.streak = (self.streak + 1).min(2 * FLOODED);
-        self.add(key, note);
+        if self.notes.get(&call.key).is_none_or(|reset| reset.source.serial < note.source.serial) {
+            self.add(call.bucket(), note);
+        }
     }
 
-    fn add(&mut self, key: Digest, note: Note) {
+    fn add(&mut self, name: Digest, note: Note) {
         if self.notes.len() >= MAX_NOTES {
-            // Keys are hashes, so the neighbor is a random note.
-            let neighbor = self.notes.range(key..).chain(&self.notes).next().map(|(other, _)| *other);
-            self.notes.remove(&neighbor.unwrap_or(key));
+            // Names are hashes, so the neighbor is a random note.
+            let neighbor = self.notes.range(name..).chain(&self.notes).next().map(|(other, _)| *other);
+            self.notes.remove(&neighbor.unwrap_or(name));
         }
-        self.notes.insert(key, note);
+        self.notes.insert(name, note);
     }
 
     /// Returns a time that the cluster has reached by `now`, unless a leader change paused its clock.

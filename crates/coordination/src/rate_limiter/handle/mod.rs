@@ -155,14 +155,14 @@ impl DistributedRateLimiter {
         key: &str,
         cost: u64,
     ) -> impl Future<Output = Result<Decision, RateLimitError>> + Send + use<> {
-        let begun = self.call(key, cost).map(|call| (call, self.shared.read(&call)));
+        let begun = self.call(key, cost).map(|call| (call, self.shared.read(call)));
         async move {
             let (call, read) = begun?;
-            Ok(peeked(&call, &read.await?.1.standing))
+            Ok(peeked(&call, &read.await?.0.standing))
         }
     }
 
-    /// Refills the bucket of `key`, for example after a successful login.
+    /// Refills all buckets of `key`, for example after a successful login.
     ///
     /// Waiting calls get the new permits first. Other clients may keep rejecting the key for up to 100 ms.
     ///
@@ -200,7 +200,7 @@ impl DistributedRateLimiter {
 /// # Options, path and opening
 impl DistributedRateLimiter {
     /// Returns a handle to the same limiter whose calls use another rate, such as the rate of a tenant's
-    /// plan.
+    /// plan. Rates with different periods use [separate buckets](crate::rate_limiter#several-rates).
     #[must_use]
     pub fn with_rate(&self, rate: Rate) -> Self {
         DistributedRateLimiter { rate: Some(rate), ..self.clone() }

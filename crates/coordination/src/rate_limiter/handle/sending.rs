@@ -1,5 +1,6 @@
 //! Sends a handle's calls to the servers, unless the [forecast](super::forecast) can reject them.
 
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,9 +14,10 @@ use super::forecast::{Forecast, Step, Ticket};
 use super::keep_waiting::KeepWaiting as _;
 use super::own_id::OwnId;
 use crate::rate_limiter::error::RateLimitError;
-use crate::rate_limiter::op::{Acquire, Call, Peek, Ruling};
+use crate::rate_limiter::op::{Acquire, Call, Peek, PeekCall, Ruling};
 use crate::rate_limiter::rate::milliseconds;
 use crate::rate_limiter::state::RateLimiter;
+use crate::waiting::unless;
 
 /// How long a timed wait may overrun its limit. Giving up exactly on time would waste the permits of a call
 /// that is served at the last moment.
@@ -36,19 +38,41 @@ impl Shared {
         self.handle().session().now()
     }
 
-    pub(super) fn read(&self, call: &Call) -> atomix_resource::Call<Ruling> {
-        self.handle().query(&Peek { key: call.key, id: call.id }, Consistency::Linearizable)
+    /// Immediately reads a call's bucket. If the servers need a second read, its ticket is returned too.
+    pub(super) fn read(
+        self: &Arc<Self>,
+        call: Call,
+    ) -> impl Future<Output = Result<(Ruling, Option<Ticket>), ResourceError>> + Send + use<> {
+        let (shared, read) =
+            (self.clone(), self.handle().query(&PeekCall { call }, Consistency::Linearizable));
+        async move {
+            match read.await {
+                // Until the upgrade from 0.2.0 is finished, a key has only one bucket.
+                Err(ResourceError::NotUnderstood { .. }) => {
+                    let (peek, now) = (Peek { key: call.key, id: call.id }, shared.now());
+                    let ticket = shared.forecast.lock().read(&call, now);
+                    Ok((shared.handle().query(&peek, Consistency::Linearizable).await?.1, Some(ticket)))
+                }
+                read => Ok((read?.1, None)),
+            }
+        }
     }
 
     /// Decides a call that may wait for `limit`.
-    pub(super) async fn decide(&self, call: Call, limit: Duration) -> Result<Decision, RateLimitError> {
+    pub(super) async fn decide(
+        self: &Arc<Self>,
+        call: Call,
+        limit: Duration,
+    ) -> Result<Decision, RateLimitError> {
         let (acquire, start) = (Acquire { call, wait_ms: milliseconds(limit) }, self.now());
         let patience = limit.saturating_add(GRACE);
         let mut step = self.forecast.lock().begin(&acquire, start);
         let ticket = loop {
             match step {
                 Step::Write(ticket) => break ticket,
-                Step::Read(ticket) => step = Box::pin(self.read_first(&acquire, ticket)).await?,
+                Step::Read(ticket) => {
+                    step = Box::pin(self.read_first(&acquire, ticket, start + patience)).await?
+                }
                 Step::Return(decision) => {
                     // A loop of rejected calls must not keep the runtime from running other tasks.
                     yield_now().await;
@@ -70,14 +94,23 @@ impl Shared {
         }
     }
 
-    /// Reads the call's bucket, and returns the next step.
-    async fn read_first(&self, acquire: &Acquire, ticket: Ticket) -> Result<Step, ResourceError> {
-        let (read, now) = (self.read(&acquire.call).await, self.now());
+    /// Reads the call's bucket, and returns the next step. A call that may wait gives up at `until`.
+    async fn read_first(
+        self: &Arc<Self>,
+        acquire: &Acquire,
+        ticket: Ticket,
+        until: LocalTime,
+    ) -> Result<Step, ResourceError> {
+        let (session, may_wait) = (self.handle().session(), acquire.wait_ms > 0);
+        let time_up = async { if may_wait { session.sleep_until(until).await } else { pending().await } };
+        let (read, now) = (unless(time_up, self.read(acquire.call)).await, self.now());
+        let mut forecast = self.forecast.lock();
         match read {
-            Ok((_, read)) => Ok(self.forecast.lock().after_read(acquire, ticket, read, now)),
+            Some(Ok((read, later))) => Ok(forecast.after_read(acquire, later.unwrap_or(ticket), read, now)),
             // The read only saves a write, and a write that waits can outlast the session.
-            Err(_) if acquire.wait_ms > 0 => Ok(self.forecast.lock().write(&acquire.call, now)),
-            Err(error) => Err(error),
+            Some(Err(_)) if may_wait => Ok(forecast.write(&acquire.call, now)),
+            Some(Err(error)) => Err(error),
+            None => Ok(Step::Return(Decision::rejected(0, GRACE))),
         }
     }
 

@@ -4,6 +4,7 @@ use atomix_resource::{ClusterTime, StateSize, memory, ordered};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
+use super::Buckets;
 use crate::rate_limiter::bucket::Bucket;
 use crate::rate_limiter::op::{Call, Digest};
 
@@ -11,11 +12,16 @@ use crate::rate_limiter::op::{Call, Digest};
 /// take too much memory at a limiter's call rates. Forgetting an ID is safe, because a second charge only
 /// makes the limiter stricter.
 const ID_KEPT_MS: u64 = 60_000;
+/// An ID that is part of a series is remembered until its bucket is full again, but at most for this long. It
+/// replaces the earlier IDs of its series, so such IDs take little memory at any call rate.
+const SERIES_KEPT_MS: u64 = 24 * 3_600_000;
+/// Once a key has this many buckets, any further periods use its shared bucket.
+const BUCKETS_PER_KEY: usize = 16;
 /// Expiry times are rounded up to a multiple of this, so that one log entry removes many items.
 const SWEEP_MS: u64 = 1_000;
 
-/// The size of a key in a snapshot and in memory, in bytes.
-pub(super) const KEY_SIZE: (usize, usize) =
+/// The size of a bucket in a snapshot and in memory, in bytes.
+pub(super) const BUCKET_SIZE: (usize, usize) =
     (48, memory::item::<(Digest, Account)>() + memory::item::<(ClusterTime, Item)>());
 /// The size of a call's ID in a snapshot and in memory, in bytes.
 pub(super) const ID_SIZE: (usize, usize) =
@@ -31,7 +37,7 @@ struct Account {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Item {
-    Key(Digest),
+    Bucket(Digest),
     Id(Digest),
 }
 
@@ -46,6 +52,9 @@ pub(super) struct Ledger {
     /// Invariant: derived from `accounts` and `ids`.
     #[serde(skip)]
     by_due: OrdSet<(ClusterTime, Item)>,
+    /// The number of keys that have a bucket. Invariant: derived from `accounts`.
+    #[serde(skip)]
+    keys: usize,
 }
 
 #[derive(Deserialize)]
@@ -58,9 +67,12 @@ struct SnapshotForm {
 
 impl From<SnapshotForm> for Ledger {
     fn from(SnapshotForm { accounts, ids }: SnapshotForm) -> Self {
-        let keys = accounts.iter().map(|(key, account)| (account.due, Item::Key(*key)));
-        let by_due = keys.chain(ids.iter().map(|(id, due)| (*due, Item::Id(*id)))).collect();
-        Ledger { accounts, ids, by_due }
+        let buckets = accounts.iter().map(|(name, account)| (account.due, Item::Bucket(*name)));
+        let by_due = buckets.chain(ids.iter().map(|(id, due)| (*due, Item::Id(*id)))).collect();
+        let mut previous = None;
+        let keys =
+            accounts.keys().filter(|name| previous.replace(name.buckets()) != Some(name.buckets())).count();
+        Ledger { accounts, ids, by_due, keys }
     }
 }
 
@@ -69,44 +81,87 @@ fn sweep_after(time: ClusterTime) -> ClusterTime {
 }
 
 impl Ledger {
-    pub(super) fn bucket(&self, key: Digest) -> Option<Bucket> {
-        self.accounts.get(&key).map(|account| account.bucket)
+    /// Returns the bucket that pays for a call. Until a period has its own bucket, it sees the key's shared
+    /// one, which has the permits that were used before [`Buckets::PerPeriod`] took effect.
+    pub(super) fn bucket(&self, buckets: Buckets, call: &Call) -> Option<Bucket> {
+        let account = self.accounts.get(&buckets.name(call)).or_else(|| self.accounts.get(&call.key));
+        account.map(|account| account.bucket)
+    }
+
+    /// Returns the key's most recently charged bucket.
+    pub(super) fn latest_bucket(&self, key: Digest) -> Option<Bucket> {
+        let buckets = self.accounts.range(key.buckets()).map(|(_, account)| account.bucket);
+        buckets.max_by_key(|bucket| bucket.charged_at)
+    }
+
+    /// Returns how many buckets belong to the same key as the bucket `name`, up to the limit.
+    fn count_buckets(&self, name: Digest) -> usize {
+        self.accounts.range(name.buckets()).take(BUCKETS_PER_KEY).count()
     }
 
     pub(super) fn was_charged(&self, id: Option<Digest>) -> bool {
         id.is_some_and(|id| self.ids.contains_key(&id))
     }
 
+    /// Returns whether charging a call with this ID would make the ledger remember one more ID.
+    pub(super) fn is_additional(&self, id: Digest) -> bool {
+        let replaces = id.earlier_in_series().is_some_and(|earlier| self.ids.range(earlier).next().is_some());
+        !replaces && !self.ids.contains_key(&id)
+    }
+
     /// Takes the permits of a call that wasn't charged before, and returns the bucket afterward.
-    pub(super) fn charge(&mut self, Call { key, rate, cost, id }: Call, now: ClusterTime) -> Bucket {
-        if let Some(id) = id {
-            let due = sweep_after(ClusterTime(now.0.saturating_add(ID_KEPT_MS)));
+    pub(super) fn charge(&mut self, buckets: Buckets, call: Call, now: ClusterTime) -> Bucket {
+        let bucket = self.bucket(buckets, &call).unwrap_or_default().charged(call.rate, call.cost, now);
+        let name = buckets.name(&call);
+        let fits = self.accounts.contains_key(&name) || self.count_buckets(name) < BUCKETS_PER_KEY;
+        self.store(if fits { name } else { call.key }, bucket);
+        if let Some(id) = call.id {
+            let mut kept_ms = ID_KEPT_MS;
+            if let Some(earlier) = id.earlier_in_series().filter(|_| buckets == Buckets::PerPeriod) {
+                for (id, due) in Vec::from_iter(self.ids.range(earlier).map(|(id, due)| (*id, *due))) {
+                    self.ids.remove(&id);
+                    self.by_due.remove(&(due, Item::Id(id)));
+                }
+                kept_ms = bucket.full_at.0.saturating_sub(now.0).clamp(ID_KEPT_MS, SERIES_KEPT_MS);
+            }
+            let due = sweep_after(ClusterTime(now.0.saturating_add(kept_ms)));
             self.ids.insert(id, due);
             self.by_due.insert((due, Item::Id(id)));
         }
-        let Some(account) = self.accounts.get_mut(&key) else {
-            return self.insert(key, Bucket::default().charged(rate, cost, now));
-        };
-        let bucket = account.bucket.charged(rate, cost, now);
-        account.bucket = bucket;
-        // A faster rate can fill the bucket long before the planned check.
-        if sweep_after(bucket.full_at) < account.due {
-            self.remove(key);
-            self.insert(key, bucket);
-        }
         bucket
     }
 
-    fn insert(&mut self, key: Digest, bucket: Bucket) -> Bucket {
+    fn store(&mut self, name: Digest, bucket: Bucket) {
         let due = sweep_after(bucket.full_at);
-        self.accounts.insert(key, Account { bucket, due });
-        self.by_due.insert((due, Item::Key(key)));
-        bucket
+        match self.accounts.get_mut(&name) {
+            Some(account) if account.due <= due => {
+                account.bucket = bucket;
+                return;
+            }
+            // A faster rate can fill the bucket long before the planned check.
+            Some(account) => _ = self.by_due.remove(&(account.due, Item::Bucket(name))),
+            None => self.keys += usize::from(self.count_buckets(name) == 0),
+        }
+        self.plan_check(name, bucket);
     }
 
-    pub(super) fn remove(&mut self, key: Digest) {
-        if let Some(account) = self.accounts.remove(&key) {
-            self.by_due.remove(&(account.due, Item::Key(key)));
+    fn plan_check(&mut self, name: Digest, bucket: Bucket) {
+        let due = sweep_after(bucket.full_at);
+        self.accounts.insert(name, Account { bucket, due });
+        self.by_due.insert((due, Item::Bucket(name)));
+    }
+
+    fn remove(&mut self, name: Digest) {
+        if let Some(account) = self.accounts.remove(&name) {
+            self.by_due.remove(&(account.due, Item::Bucket(name)));
+            self.keys -= usize::from(self.count_buckets(name) == 0);
+        }
+    }
+
+    /// Removes all buckets of a key.
+    pub(super) fn reset(&mut self, buckets: Buckets, key: Digest) {
+        for name in Vec::from_iter(self.accounts.range(buckets.names(key)).map(|(name, _)| *name)) {
+            self.remove(name);
         }
     }
 
@@ -122,27 +177,24 @@ impl Ledger {
             }
             match self.by_due.remove_min() {
                 Some((_, Item::Id(id))) => _ = self.ids.remove(&id),
-                Some((_, Item::Key(key))) => {
-                    if let Some(Account { bucket, .. }) = self.accounts.remove(&key)
-                        && bucket.full_at > now
-                    {
-                        self.insert(key, bucket);
-                    }
-                }
+                Some((_, Item::Bucket(name))) => match self.accounts.get(&name) {
+                    Some(&Account { bucket, .. }) if bucket.full_at > now => self.plan_check(name, bucket),
+                    _ => self.remove(name),
+                },
                 None => {}
             }
         }
     }
 
     pub(super) fn keys(&self) -> usize {
-        self.accounts.len()
+        self.keys
     }
 
     pub(super) fn size(&self) -> StateSize {
-        let (keys, ids) = (self.accounts.len(), self.ids.len());
-        let memory = memory::tree::<(Digest, Account)>(keys)
+        let (buckets, ids) = (self.accounts.len(), self.ids.len());
+        let memory = memory::tree::<(Digest, Account)>(buckets)
             + memory::tree::<(Digest, ClusterTime)>(ids)
-            + memory::tree::<(ClusterTime, Item)>(keys + ids);
-        StateSize::new(keys, keys * KEY_SIZE.0 + ids * ID_SIZE.0).with_memory(memory)
+            + memory::tree::<(ClusterTime, Item)>(buckets + ids);
+        StateSize::new(self.keys, buckets * BUCKET_SIZE.0 + ids * ID_SIZE.0).with_memory(memory)
     }
 }

@@ -1,12 +1,16 @@
-//! The calls that are waiting for permits, in one first-come, first-served line for each key.
+//! The calls that are waiting for permits, in one first-come, first-served line for each bucket.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use atomix_resource::{Caller, ClusterTime, Index, InstanceId, Sequence, SessionId, ordered};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use crate::rate_limiter::op::{Call, Digest};
+use crate::rate_limiter::rate::Rate;
 
-/// A key, and the index of the log entry in which a call joined its line.
+/// The name of a bucket, and the index of the log entry in which a call joined its line.
 type Place = (Digest, Index);
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -22,7 +26,7 @@ struct Line {
 pub(super) struct Lines {
     #[serde(with = "ordered")]
     calls: OrdMap<Place, (Caller, Call)>,
-    /// Invariant: between operations, has exactly the keys that have a waiting call.
+    /// Invariant: between operations, has exactly the buckets that have a waiting call.
     #[serde(with = "ordered")]
     lines: OrdMap<Digest, Line>,
     /// Invariant: derived from `calls`.
@@ -49,43 +53,87 @@ impl From<SnapshotForm> for Lines {
     }
 }
 
+fn places_in(names: RangeInclusive<Digest>) -> RangeInclusive<Place> {
+    (*names.start(), Index::ZERO)..=(*names.end(), Index(u64::MAX))
+}
+
 impl Lines {
-    /// Adds a call to the end of its line. You must then call [`Lines::plan`].
-    pub(super) fn join(&mut self, index: Index, caller: Caller, call: Call) {
-        self.calls.insert((call.key, index), (caller, call));
-        self.places.insert(caller, (call.key, index));
-        let line = self.lines.entry(call.key).or_default();
+    /// Adds a call to the line of the bucket `name`. You must then call [`Lines::plan`].
+    pub(super) fn join(&mut self, name: Digest, index: Index, caller: Caller, call: Call) {
+        self.calls.insert((name, index), (caller, call));
+        self.places.insert(caller, (name, index));
+        let line = self.lines.entry(name).or_default();
         line.cost = line.cost.saturating_add(call.cost.into());
     }
 
-    /// Removes a call if it is waiting, and returns its key. You must then call [`Lines::plan`].
+    /// Removes a call if it is waiting, and returns the name of its line. You must then call [`Lines::plan`].
     pub(super) fn leave(&mut self, caller: Caller) -> Option<Digest> {
-        let place @ (key, _) = self.places.remove(&caller)?;
+        let place @ (name, _) = self.places.remove(&caller)?;
         let (_, call) = self.calls.remove(&place)?;
-        if let Some(line) = self.lines.get_mut(&key) {
+        if let Some(line) = self.lines.get_mut(&name) {
             line.cost = line.cost.saturating_sub(call.cost.into());
         }
-        Some(key)
+        Some(name)
+    }
+
+    /// Raises the rates of a line's calls to at least `rate`, and returns whether any of them was lower. You
+    /// must then call [`Lines::plan`].
+    pub(super) fn hurry(&mut self, name: Digest, rate: Rate) -> bool {
+        if !self.lines.contains_key(&name) {
+            return false;
+        }
+        // Each call hurried those ahead of it, so the slowest calls are at the end.
+        let line = self.calls.range(places_in(name..=name)).rev();
+        let slower = line.take_while(|(_, (_, call))| call.rate.at_least(rate) != call.rate);
+        let slower = Vec::from_iter(slower.map(|(place, _)| *place));
+        for place in &slower {
+            if let Some((_, call)) = self.calls.get_mut(place) {
+                call.rate = call.rate.at_least(rate);
+            }
+        }
+        !slower.is_empty()
+    }
+
+    /// Moves the calls that are waiting for a key's shared bucket to the lines of their periods, and returns
+    /// whether there were any. You must then call [`Lines::plan`] for each of the key's lines.
+    pub(super) fn split(&mut self, key: Digest) -> bool {
+        if !self.lines.contains_key(&key) {
+            return false;
+        }
+        let line = self.calls.range(places_in(key..=key)).rev();
+        let mut later_rates = BTreeMap::new();
+        for (index, (caller, call)) in Vec::from_iter(line.map(|((_, index), waiting)| (*index, *waiting))) {
+            let rate = later_rates.entry(call.bucket()).or_insert(call.rate);
+            *rate = call.rate.at_least(*rate);
+            self.leave(caller);
+            self.join(call.bucket(), index, caller, Call { rate: *rate, ..call });
+        }
+        true
     }
 
     /// Sets the time of a line's next turn to what `turn_of` returns for its first call, or removes the line
     /// if it is empty.
-    pub(super) fn plan(&mut self, key: Digest, turn_of: impl FnOnce(Call) -> ClusterTime) {
-        let Some(line) = self.lines.remove(&key) else { return };
-        self.by_turn.remove(&(line.turn, key));
-        if let Some((_, call)) = self.first(key) {
+    pub(super) fn plan(&mut self, name: Digest, turn_of: impl FnOnce(Call) -> ClusterTime) {
+        let Some(line) = self.lines.remove(&name) else { return };
+        self.by_turn.remove(&(line.turn, name));
+        if let Some((_, call)) = self.first(name) {
             let turn = turn_of(call);
-            self.lines.insert(key, Line { turn, ..line });
-            self.by_turn.insert((turn, key));
+            self.lines.insert(name, Line { turn, ..line });
+            self.by_turn.insert((turn, name));
         }
     }
 
-    pub(super) fn first(&self, key: Digest) -> Option<(Caller, Call)> {
-        self.line(key).next()
+    pub(super) fn first(&self, name: Digest) -> Option<(Caller, Call)> {
+        self.calls_in(name..=name).next()
     }
 
-    pub(super) fn line(&self, key: Digest) -> impl Iterator<Item = (Caller, Call)> {
-        self.calls.range((key, Index::ZERO)..=(key, Index(u64::MAX))).map(|(_, waiting)| *waiting)
+    pub(super) fn calls_in(&self, names: RangeInclusive<Digest>) -> impl Iterator<Item = (Caller, Call)> {
+        self.calls.range(places_in(names)).map(|(_, waiting)| *waiting)
+    }
+
+    /// Returns the names of the lines that exist among `names`.
+    pub(super) fn among(&self, names: RangeInclusive<Digest>) -> Vec<Digest> {
+        self.lines.range(names).map(|(name, _)| *name).collect()
     }
 
     /// Returns one of a session's waiting calls.
@@ -94,14 +142,14 @@ impl Lines {
         self.places.range(lowest..).next().map(|(caller, _)| *caller).filter(|it| it.session == session)
     }
 
-    /// Returns the earliest turn, and the key of its line.
+    /// Returns the earliest turn, and the name of its line.
     pub(super) fn next_turn(&self) -> Option<(ClusterTime, Digest)> {
         self.by_turn.get_min().copied()
     }
 
-    /// Returns the total cost of the calls in a key's line.
-    pub(super) fn cost(&self, key: Digest) -> u128 {
-        self.lines.get(&key).map_or(0, |line| line.cost)
+    /// Returns the total cost of the calls in a line.
+    pub(super) fn cost(&self, name: Digest) -> u128 {
+        self.lines.get(&name).map_or(0, |line| line.cost)
     }
 
     /// Returns each waiting call, with the index of the log entry in which it joined its line.

@@ -2,31 +2,34 @@
 //!
 //! A call is charged in the log entry that permits it, even if it had to wait. A waiting call that is
 //! canceled therefore costs nothing, and permits never have to be given back. One timer serves all lines and
-//! removes all idle keys.
+//! removes all idle buckets.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod ledger;
 mod lines;
 
+use std::ops::RangeInclusive;
+
 use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict};
 use atomix_resource::limits::LOCK_WAITERS;
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Bytes, Caller, ClusterTime, CommandContext, Context, Deletion, Hooks,
-    Measure, Operation, Participants, QueryContext, Resource, SessionId, SizeChange, Slice, StateSize,
+    Answer, Apply, BadConfiguration, Bytes, Caller, ClusterTime, CommandContext, Context, Deletion, Feature,
+    Hooks, Measure, Operation, Participants, QueryContext, Resource, SessionId, SizeChange, Slice, StateSize,
     TimerId, memory,
 };
 use serde::{Deserialize, Serialize};
 
-use self::ledger::{ID_SIZE, KEY_SIZE, Ledger};
+use self::ledger::{BUCKET_SIZE, ID_SIZE, Ledger};
 use self::lines::Lines;
 use super::op::{
-    Acquire, Call, Digest, Inspect, Inspection, Leave, Peek, RateLimiterOperations, Reset, Ruling, Standing,
+    Acquire, Call, Digest, Inspect, Inspection, Leave, Peek, PeekCall, RateLimiterOperations, Reset, Ruling,
+    Standing,
 };
 
 /// The maximum number of waiting calls that one log entry serves or removes.
 const CALLS_PER_ENTRY: usize = 64;
-/// The maximum number of keys and call IDs that one log entry checks for expiry.
+/// The maximum number of buckets and call IDs that one log entry checks for expiry.
 const EXPIRIES_PER_ENTRY: usize = 256;
 /// From this number of waiting calls on, the remaining places are kept for keys that have fewer than
 /// [`SHORT_LINE`] calls, so that a flood for one key doesn't lock out the others.
@@ -35,7 +38,31 @@ const SHORT_LINE: usize = 16;
 /// A waiting call is in up to four trees, so it counts as this many ordinary requests.
 const REQUESTS_PER_CALL: usize = 3;
 
-/// The server-side state of a rate limiter: the bucket of each active key, and the waiting calls.
+/// Which calls share a bucket.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Buckets {
+    /// All calls for a key use its shared bucket. This applies until `Feature::RateLimits` is enabled.
+    PerKey,
+    PerPeriod,
+}
+
+impl Buckets {
+    fn of(cx: &Context<'_>) -> Self {
+        if cx.is_on(Feature::RateLimits) { Buckets::PerPeriod } else { Buckets::PerKey }
+    }
+
+    /// Returns the name of a call's bucket and line.
+    fn name(self, call: &Call) -> Digest {
+        if self == Buckets::PerPeriod { call.bucket() } else { call.key }
+    }
+
+    /// Returns the names of all of a key's buckets and lines.
+    fn names(self, key: Digest) -> RangeInclusive<Digest> {
+        if self == Buckets::PerPeriod { key.buckets() } else { key..=key }
+    }
+}
+
+/// The server-side state of a rate limiter: the buckets of each active key, and the waiting calls.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct RateLimiter {
     ledger: Ledger,
@@ -64,9 +91,11 @@ impl Resource for RateLimiter {
     fn timer_fired(&mut self, cx: &mut Context<'_>, _: TimerId) {
         self.timer = None;
         for _ in 0..CALLS_PER_ENTRY {
-            let Some((_, key)) = self.lines.next_turn().filter(|(turn, _)| *turn <= cx.time()) else { break };
-            self.serve_first(cx, key);
-            self.plan(key);
+            let Some((_, name)) = self.lines.next_turn().filter(|(turn, _)| *turn <= cx.time()) else {
+                break;
+            };
+            self.serve_first(cx, name);
+            self.plan(cx, name);
         }
         self.ledger.sweep(cx.time(), EXPIRIES_PER_ENTRY);
         self.set_timer(cx);
@@ -104,45 +133,73 @@ fn decide(cx: &mut Context<'_>, caller: Caller, verdict: Verdict<Ruling>) {
 }
 
 /// Returns a time from which a call that is first in line can be served.
-fn turn_of(ledger: &Ledger, call: Call) -> ClusterTime {
-    let bucket = ledger.bucket(call.key).filter(|_| !ledger.was_charged(call.id));
+fn turn_of(ledger: &Ledger, buckets: Buckets, call: Call) -> ClusterTime {
+    let bucket = ledger.bucket(buckets, &call).filter(|_| !ledger.was_charged(call.id));
     bucket.unwrap_or_default().ready_at(call.rate, call.cost.into())
 }
 
 impl RateLimiter {
-    fn standing(&self, key: Digest, time: ClusterTime) -> Standing {
-        Standing { time, bucket: self.ledger.bucket(key).unwrap_or_default(), queued: self.lines.cost(key) }
+    fn standing(&self, buckets: Buckets, call: &Call, time: ClusterTime) -> Standing {
+        let bucket = self.ledger.bucket(buckets, call).unwrap_or_default();
+        Standing { time, bucket, queued: self.lines.cost(buckets.name(call)) }
     }
 
-    fn serve_first(&mut self, cx: &mut Context<'_>, key: Digest) {
-        let Some((caller, call)) = self.lines.first(key) else { return };
+    /// Serves the first call of a line if its turn has come, and returns whether the line got shorter.
+    fn serve_first(&mut self, cx: &mut Context<'_>, name: Digest) -> bool {
+        let Some((caller, call)) = self.lines.first(name) else { return false };
+        let buckets = Buckets::of(cx);
         if cx.has_ended(caller.session) {
             self.lines.leave(caller);
-        } else if turn_of(&self.ledger, call) <= cx.time() {
+        } else if turn_of(&self.ledger, buckets, call) <= cx.time() {
             self.lines.leave(caller);
             if !self.ledger.was_charged(call.id) {
-                self.ledger.charge(call, cx.time());
+                self.ledger.charge(buckets, call, cx.time());
             }
-            let ruling = Ruling { is_permitted: true, standing: self.standing(key, cx.time()) };
+            let ruling = Ruling { is_permitted: true, standing: self.standing(buckets, &call, cx.time()) };
             decide(cx, caller, Verdict::Granted(ruling));
+        } else {
+            return false;
+        }
+        true
+    }
+
+    /// Passes a new call's rate on to the slower calls ahead of it, which would otherwise keep their rate in
+    /// force for the whole line. A lower rate isn't passed on, because the last call of an application's old
+    /// release would then slow down the calls of its new one.
+    fn hurry_line(&mut self, cx: &mut Context<'_>, call: &Call) {
+        if self.lines.split(call.key) {
+            self.plan_all(cx, call.key);
+        }
+        if self.lines.hurry(call.bucket(), call.rate) {
+            for _ in 0..CALLS_PER_ENTRY {
+                if !self.serve_first(cx, call.bucket()) {
+                    break;
+                }
+            }
+            self.plan(cx, call.bucket());
         }
     }
 
-    fn has_place_for(&self, key: Digest) -> bool {
-        let waiting = self.lines.len();
-        waiting < CROWDED
-            || (waiting < LOCK_WAITERS && self.lines.line(key).take(SHORT_LINE).count() < SHORT_LINE)
+    fn has_place_for(&self, buckets: Buckets, key: Digest) -> bool {
+        let is_short = || self.lines.calls_in(buckets.names(key)).take(SHORT_LINE).count() < SHORT_LINE;
+        self.lines.len() < CROWDED || (self.lines.len() < LOCK_WAITERS && is_short())
     }
 
     fn leave(&mut self, cx: &mut Context<'_>, caller: Caller) -> bool {
-        let Some(key) = self.lines.leave(caller) else { return false };
-        self.plan(key);
+        let Some(name) = self.lines.leave(caller) else { return false };
+        self.plan(cx, name);
         self.set_timer(cx);
         true
     }
 
-    fn plan(&mut self, key: Digest) {
-        self.lines.plan(key, |call| turn_of(&self.ledger, call));
+    fn plan(&mut self, cx: &Context<'_>, name: Digest) {
+        self.lines.plan(name, |call| turn_of(&self.ledger, Buckets::of(cx), call));
+    }
+
+    fn plan_all(&mut self, cx: &Context<'_>, key: Digest) {
+        for name in self.lines.among(Buckets::of(cx).names(key)) {
+            self.plan(cx, name);
+        }
     }
 
     /// Moves the timer to the earliest turn or expiry. If that is overdue, the next log entry continues the
@@ -163,14 +220,13 @@ impl RateLimiter {
         self.ledger.size().with_requests(REQUESTS_PER_CALL * self.lines.len())
     }
 
-    /// Reports no growth for a known key, so that its calls are still decided when the quota is full.
+    /// Reports no growth for a known bucket, so that its calls are still decided when the quota is full.
     fn size_change(&self, measure: Measure, _: Caller, command: u16, body: &Bytes) -> Option<SizeChange> {
         let body = (command == Acquire::NUMBER).then_some(body)?;
         let Acquire { call, wait_ms } = postcard::from_bytes(body).ok()?;
-        let is_new_id = call.id.is_some() && !self.ledger.was_charged(call.id);
         let parts = [
-            (self.ledger.bucket(call.key).is_none(), KEY_SIZE),
-            (is_new_id, ID_SIZE),
+            (self.ledger.bucket(Buckets::PerPeriod, &call).is_none(), BUCKET_SIZE),
+            (call.id.is_some_and(|id| self.ledger.is_additional(id)), ID_SIZE),
             (wait_ms > 0, (0, REQUESTS_PER_CALL * memory::REQUEST)),
         ];
         let added =
@@ -187,21 +243,24 @@ impl Apply<Acquire> for RateLimiter {
         if call.rate.check(call.cost).is_err() {
             return Verdict::Refused(Refusal::TooMany);
         }
-        let standing = self.standing(call.key, cx.time());
-        if self.ledger.was_charged(call.id) {
-            return Verdict::Granted(Ruling { is_permitted: true, standing });
+        let buckets = Buckets::of(cx);
+        if buckets == Buckets::PerPeriod {
+            self.hurry_line(cx, &call);
         }
+        let standing = self.standing(buckets, &call, cx.time());
         let needed_ms = standing.ready_at(call.rate, call.cost.into()).0.saturating_sub(cx.time().0);
-        let verdict = if needed_ms == 0 {
-            let bucket = self.ledger.charge(call, cx.time());
+        let verdict = if self.ledger.was_charged(call.id) {
+            Verdict::Granted(Ruling { is_permitted: true, standing })
+        } else if needed_ms == 0 {
+            let bucket = self.ledger.charge(buckets, call, cx.time());
             Verdict::Granted(Ruling { is_permitted: true, standing: Standing { bucket, ..standing } })
         } else if needed_ms > wait_ms {
             Verdict::Granted(Ruling { is_permitted: false, standing })
-        } else if !self.has_place_for(call.key) {
+        } else if !self.has_place_for(buckets, call.key) {
             Verdict::Refused(Refusal::QueueFull)
         } else {
-            self.lines.join(cx.index(), cx.caller(), call);
-            self.plan(call.key);
+            self.lines.join(buckets.name(&call), cx.index(), cx.caller(), call);
+            self.plan(cx, buckets.name(&call));
             Verdict::Waiting
         };
         self.set_timer(cx);
@@ -218,15 +277,27 @@ impl Apply<Leave> for RateLimiter {
 
 impl Apply<Reset> for RateLimiter {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Reset { key }: Reset) {
-        self.ledger.remove(key);
-        self.plan(key);
+        self.ledger.reset(Buckets::of(cx), key);
+        self.plan_all(cx, key);
         self.set_timer(cx);
     }
 }
 
 impl Answer<Peek> for RateLimiter {
     fn answer(&self, cx: &QueryContext, Peek { key, id }: Peek) -> Ruling {
-        Ruling { is_permitted: self.ledger.was_charged(id), standing: self.standing(key, cx.time()) }
+        let bucket = self.ledger.latest_bucket(key).unwrap_or_default();
+        let queued = self.lines.among(key.buckets()).into_iter().map(|name| self.lines.cost(name)).sum();
+        let standing = Standing { time: cx.time(), bucket, queued };
+        Ruling { is_permitted: self.ledger.was_charged(id), standing }
+    }
+}
+
+impl Answer<PeekCall> for RateLimiter {
+    fn answer(&self, cx: &QueryContext, PeekCall { call }: PeekCall) -> Ruling {
+        let mut standing = self.standing(Buckets::PerPeriod, &call, cx.time());
+        // The calls that joined before the upgrade stay in the shared bucket's line until the next write.
+        standing.queued += self.lines.cost(call.key);
+        Ruling { is_permitted: self.ledger.was_charged(call.id), standing: standing.hurried_by(call.rate) }
     }
 }
 

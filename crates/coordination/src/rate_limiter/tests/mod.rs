@@ -2,6 +2,7 @@
 
 mod floods;
 mod model;
+mod rates;
 mod recovery;
 mod waiting;
 
@@ -10,7 +11,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use atomix_resource::grant::{GrantEvent, Refusal, Verdict};
-use atomix_resource::{Registry, Resource, Sequence, management};
+use atomix_resource::{Feature, Registry, Resource, Sequence, management};
 use atomix_testkit::loopback::{Loopback, ready};
 use test_histories::Client;
 
@@ -23,6 +24,11 @@ const SECOND: Duration = Duration::from_secs(1);
 
 fn open(loopback: &Loopback, rate: Rate) -> DistributedRateLimiter {
     ready(DistributedRateLimiter::open(&loopback.session(), "/r", rate)).unwrap()
+}
+
+/// Returns the registry of a cluster that hasn't finished its upgrade from 0.2.0.
+fn old_registry() -> Registry {
+    crate::register(Registry::new()).as_of(Feature::RateLimits.name(), 0).as_of(RateLimiter::KIND, 6)
 }
 
 fn poll<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
@@ -78,20 +84,6 @@ fn permits_can_be_shorter_than_a_millisecond() {
 }
 
 #[test]
-fn a_new_rate_counts_the_used_permits_and_takes_effect_immediately() {
-    let loopback = loopback();
-    let slow = open(&loopback, Rate::per_hour(10));
-    assert!(take(&slow, "a", 10).is_permitted() && !take(&slow, "a", 1).is_permitted());
-    assert_eq!(take(&slow.with_rate(Rate::per_minute(12)), "a", 1).remaining(), 1);
-    let fast = slow.with_rate(Rate::per_second(11));
-    assert!(!take(&fast, "a", 1).is_permitted());
-    loopback.advance(SECOND);
-    assert!(take(&fast, "a", 11).is_permitted());
-    loopback.advance(2 * SECOND);
-    assert_eq!(inspect(&slow), (0, 0));
-}
-
-#[test]
 fn invalid_calls_fail_and_the_largest_valid_ones_work() {
     let loopback = loopback();
     let limiter = open(&loopback, Rate::per_second(3));
@@ -112,7 +104,10 @@ fn invalid_calls_fail_and_the_largest_valid_ones_work() {
     }
     for (limit, period) in [(1, year), (max, year), (max, MS), (1, MS)] {
         let extreme = limiter.with_rate(Rate::new(limit, period).with_burst(max));
-        assert_eq!(take(&extreme, "a", max).is_permitted(), (limit, period) == (1, year));
+        assert_eq!(
+            take(&extreme, "a", max).is_permitted(),
+            [(1, year), (max, MS)].contains(&(limit, period))
+        );
     }
 }
 
@@ -161,6 +156,9 @@ fn released_operations_and_states_never_change() {
         (Acquire { call, wait_ms: 5 }, Leave { request: Sequence(6) }, Reset { key }, Peek { key, id: None });
     let expected = [&call_bytes[..], &[5, 6], &[7; 32], &[0]].concat();
     assert_eq!(postcard::to_allocvec(&asked).unwrap(), expected);
+    assert_eq!(postcard::to_allocvec(&PeekCall { call }).unwrap(), call_bytes);
+    assert_eq!(call.bucket().0[..], [&[7; 11][..], &[0, 0, 0, 1, 44]].concat());
+    assert_eq!(key.start_series().0[..], [&[255; 4][..], &[7; 8], &[0; 4]].concat());
 
     let time = atomix_resource::ClusterTime(4);
     let standing = Standing { time, bucket: Bucket::default().charged(call.rate, 2, time), queued: 8 };

@@ -40,6 +40,8 @@ struct Model {
     keys: [Key; 2],
     charged: Vec<Digest>,
     served: Vec<Sequence>,
+    /// Whether the cluster still behaves like 0.2.0.
+    is_old: bool,
 }
 
 impl Model {
@@ -72,6 +74,12 @@ impl Model {
     }
 
     fn acquire(&mut self, client: &Client<RateLimiter>, number: usize, call: Call, wait_ms: u64) {
+        if !self.is_old {
+            for (_, Call { rate, .. }) in &mut self.keys[number].line {
+                (rate.limit, rate.burst) = (rate.limit.max(call.rate.limit), rate.burst.max(call.rate.burst));
+            }
+            self.serve();
+        }
         let needed_ms = if self.was_charged(call) { 0 } else { self.keys[number].needed_ms(call) };
         let verdict = client.run(Acquire { call, wait_ms });
         if (1..=wait_ms).contains(&needed_ms) {
@@ -91,15 +99,29 @@ impl Model {
     }
 }
 
+/// Returns the waiting calls that were permitted since the last time, in order.
+fn served(client: &Client<RateLimiter>) -> Vec<Sequence> {
+    let mut served = Vec::from_iter(client.events().into_iter().map(|event| match event {
+        GrantEvent::Decided { request, verdict: Verdict::Granted(Ruling { is_permitted: true, .. }) } => {
+            request
+        }
+        other => panic!("{other:?}"),
+    }));
+    served.sort();
+    served
+}
+
 // Rule: L34
 #[test]
 fn a_rate_limiter_does_what_its_model_does() {
     let weights = [("Acquire", 20), ("Leave", 3), ("Advance", 10), ("EndSession", 1)];
-    test_histories::check(RateLimiterOperations::LIST, &weights, |_, steps| {
-        let loopback = loopback();
+    test_histories::check(RateLimiterOperations::LIST, &weights, |setup, steps| {
+        let is_old = setup.one_in(3);
+        let registry = || if is_old { old_registry() } else { crate::register(Registry::new()) };
+        let loopback = Loopback::new(registry()).audit::<RateLimiter>();
         let observer = Client::<RateLimiter>::open(&loopback, &());
         let mut client = Client::<RateLimiter>::open(&loopback, &());
-        let mut model = Model::default();
+        let mut model = Model { is_old, ..Model::default() };
         for step in steps {
             let number = step.index(2);
             let key = Digest([number as u8; 16]);
@@ -121,10 +143,11 @@ fn a_rate_limiter_does_what_its_model_does() {
                     client.run(Reset { key });
                     model.keys[number].charge = (0, 0, 0);
                 }
-                "Peek" => {
+                "Peek" | "PeekCall" => {
                     let Ruling { is_permitted, standing } = observer.ask(Peek { key, id });
                     assert_eq!(standing.queued, line.iter().map(|(_, call)| u128::from(call.cost)).sum());
                     assert_eq!(is_permitted, model.was_charged(call));
+                    assert!(is_old || observer.ask(PeekCall { call }).standing == standing.hurried_by(rate));
                 }
                 "Advance" => {
                     let time = 1 + step.below(4);
@@ -143,19 +166,11 @@ fn a_rate_limiter_does_what_its_model_does() {
                 "Inspect" => {}
                 _ => step.unknown(),
             }
-            loopback.snapshot_and_restore(crate::register(Registry::new()));
+            loopback.snapshot_and_restore(registry());
             loopback.advance(Duration::ZERO);
             model.serve();
-            let mut served = Vec::from_iter(client.events().into_iter().map(|event| match event {
-                GrantEvent::Decided {
-                    request,
-                    verdict: Verdict::Granted(Ruling { is_permitted: true, .. }),
-                } => request,
-                other => panic!("{other:?}"),
-            }));
-            served.sort();
             model.served.sort();
-            assert_eq!(served, std::mem::take(&mut model.served));
+            assert_eq!(served(&client), std::mem::take(&mut model.served));
             assert_eq!(
                 observer.ask(Inspect {}).waiting,
                 model.keys.iter().map(|key| key.line.len() as u64).sum()

@@ -29,7 +29,7 @@ fn a_wait_continues_in_the_next_session_and_is_charged_once() {
             loopback.advance(MS);
         }
         loopback.expire(client.id());
-        loopback.settle();
+        loopback.advance(600 * SECOND);
         assert!(poll(endless.as_mut()).is_pending() && poll(timed.as_mut()).is_pending());
         loopback.recover(&client);
         let (endless, timed) = (started(endless), started(timed));
@@ -63,4 +63,17 @@ fn a_wait_ends_with_a_client_that_does_not_recover() {
     let call = started(exhausted(&session).acquire("a", 1));
     loopback.expire(session.id());
     assert!(ready(call).unwrap_err().is_unknown());
+}
+
+#[test]
+fn the_ids_of_a_client_take_no_more_space_with_each_call() {
+    let loopback = loopback();
+    let session: Arc<dyn Session> = loopback.recovering();
+    let limiter = ready(DistributedRateLimiter::open(&session, "/r", Rate::per_hour(100))).unwrap();
+    let size_after = |calls| {
+        (0..calls).for_each(|_| ready(limiter.acquire("a", 1)).unwrap());
+        ready(management::sizes(&session, "/r")).unwrap()[0].bytes
+    };
+    assert_eq!(size_after(1), size_after(49));
+    assert_eq!(take(&limiter, "a", 1).remaining(), 49);
 }

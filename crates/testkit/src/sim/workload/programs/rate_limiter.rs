@@ -6,7 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use atomix_coordination::rate_limiter::RateLimiter;
+use atomix_coordination::rate_limiter::op::{Digest, Peek};
 use atomix_coordination::{DistributedRateLimiter, Rate};
+use atomix_resource::{Consistency, Handle, Sharing};
 
 use super::{Pass, User};
 use crate::sim::checks::{Check, Invariant};
@@ -15,7 +18,7 @@ use crate::sim::run::settings::{DRIFT, MILLISECOND, SECOND, Time};
 const LIMITER: &str = "/sim/current/rate-limiter";
 /// A key for which all calls pass the run's rate.
 const SHARED: &str = "shared";
-/// A key for which some calls pass a stricter rate, as an application's next release might.
+/// A key for which some calls pass a lower limit and burst, as an application's next release might.
 const MIXED: &str = "mixed";
 /// Number of uses before a client opens the limiter again.
 const ROUNDS: usize = 12;
@@ -92,16 +95,24 @@ impl User {
         for _ in 0..ROUNDS {
             match self.random.below(12) {
                 0 => self.use_own_bucket(&limiter).await?,
-                1 => _ = (limiter.peek(SHARED, 1).await?, limiter.inspect().await?),
+                1 => self.read_limiter(&limiter).await?,
                 2 | 3 => self.ask_limiter(&limiter, MIXED, burst, client).await?,
                 4 => {
-                    let stricter = Rate::new(per_second, Duration::from_secs(3)).with_burst(1);
+                    let stricter = Rate::per_second(per_second.div_ceil(3)).with_burst(1);
                     self.ask_limiter(&limiter.with_rate(stricter), MIXED, 1, client).await?;
                 }
                 _ => self.ask_limiter(&limiter, SHARED, burst, client).await?,
             }
             self.think().await?;
         }
+        Ok(())
+    }
+
+    /// Sends every query, including the one that only the clients of 0.2.0 use.
+    async fn read_limiter(&mut self, limiter: &DistributedRateLimiter) -> Pass {
+        _ = (limiter.peek(SHARED, 1).await?, limiter.inspect().await?);
+        let handle = Handle::<RateLimiter>::open(&self.session, LIMITER, &(), Sharing::Shared).await?;
+        handle.query(&Peek { key: Digest::default(), id: None }, Consistency::Linearizable).await?;
         Ok(())
     }
 
