@@ -7,6 +7,9 @@
 //! because rejecting it would halt work: a task's last error messages, shard members in their grace period, a
 //! value's TTL, and the idempotency records of deletions. An operator may therefore have to delete more than
 //! expected before writes resume.
+//!
+//! Rate limiters may use a small *reserve* above the quota, because the workers that would free space often
+//! have to pass a limiter first.
 
 use std::collections::VecDeque;
 
@@ -15,7 +18,7 @@ use atomix_protocol::client::NotLogged;
 use atomix_protocol::envelope::Envelope;
 use atomix_protocol::feature::Feature;
 use atomix_protocol::{Index, LinkId, SessionId};
-use atomix_session::Growth;
+use atomix_session::{Growth, Sizes};
 use bytes::Bytes;
 
 use crate::admission::{access, default_quota, sizes};
@@ -33,6 +36,9 @@ const MEMORY_PER_COMMAND: u64 = 2 << 20;
 const MEMORY_PER_FURTHER_BYTE: u64 = 32;
 /// The memory that an applied command is assumed to use per byte of its size, until its resource is measured.
 const MEMORY_PER_UNMEASURED_BYTE: u64 = 8;
+/// The reserve is the quota divided by this number, but within [`RESERVE_BYTES`].
+const RESERVE_SHARE: u64 = 16;
+const RESERVE_BYTES: (u64, u64) = (64 << 10, 16 << 20);
 
 /// A limit on the size of the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,6 +104,22 @@ impl Quota {
             (Some(sizes), Quota::Bytes) => sizes.growth(session, command),
             (Some(sizes), Quota::Memory) => sizes.memory_growth(session, command),
             (None, _) => Growth::Stores,
+        }
+    }
+
+    /// Checks that the reserve has space for a command that adds expiring data.
+    fn check_reserve(self, node: &mut Node, state: HasState, id: LinkId) -> Result<(), NotLogged> {
+        let (max, used) = (self.maximum(node).unwrap_or(u64::MAX), self.used(node));
+        let reserve = (max / RESERVE_SHARE).clamp(RESERVE_BYTES.0, RESERVE_BYTES.1);
+        let (bytes, memory) = node.machine.get(state).sizes().map_or((0, 0), Sizes::expiring);
+        // Other data can exceed the quota too, for example after it was lowered, but doesn't use the reserve.
+        let spent = used.saturating_sub(max).min(if self == Quota::Bytes { bytes } else { memory });
+        if spent >= reserve {
+            Err(self.refusal(node, id))
+        } else if spent + (self.projected(node, state) - used) >= reserve {
+            Err(NotLogged::Busy)
+        } else {
+            Ok(())
         }
     }
 
@@ -168,7 +190,7 @@ pub(crate) fn may_be_reached(node: &Node, state: HasState) -> bool {
 /// Checks a command against the quotas before it is logged.
 ///
 /// A command that may add data is rejected at a quota, and gets `Busy` while earlier commands could reach
-/// one. This keeps the state from exceeding a quota by more than one command.
+/// one. This keeps the state from exceeding a quota by more than one command and the reserve.
 pub(crate) fn check(
     node: &mut Node,
     state: HasState,
@@ -190,6 +212,7 @@ pub(crate) fn check(
         }
         match quota.growth(node, state, session, command) {
             Growth::Stores => return Err(quota.refusal(node, id)),
+            Growth::Expiring => quota.check_reserve(node, state, id)?,
             Growth::Exchanges => exchanges = true,
             Growth::Replaces => replaces = true,
             _ => {}
@@ -217,7 +240,9 @@ fn reserve_memory(node: &mut Node, state: HasState, index: Index, session: Sessi
     // Far below the quota, it isn't worth decoding the command to see whether it adds data. Closer to the
     // quota, reserving memory for overwrites would needlessly delay the commands that do add data.
     let is_far_below_quota = node.accounts.pending_memory.sum + memory < room / 2;
-    if is_far_below_quota || Quota::Memory.growth(node, state, session, command) == Growth::Stores {
+    let adds_data =
+        || matches!(Quota::Memory.growth(node, state, session, command), Growth::Stores | Growth::Expiring);
+    if is_far_below_quota || adds_data() {
         node.accounts.pending_memory.add(index, memory);
     }
 }

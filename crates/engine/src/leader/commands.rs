@@ -305,7 +305,7 @@ fn check_space(
         return Err(NotLogged::Full);
     }
     quotas::check(node, state, conditions.link, session, command)?;
-    let has_data = matches!(growth, Growth::Stores | Growth::Exchanges | Growth::Replaces);
+    let has_data = matches!(growth, Growth::Stores | Growth::Exchanges | Growth::Replaces | Growth::Expiring);
     if is_backlogged && has_data { Err(NotLogged::Busy) } else { Ok(()) }
 }
 

@@ -27,6 +27,7 @@ pub struct StateSize {
     pub(crate) bytes: u64,
     /// The estimated memory use in bytes, excluding the state's own struct.
     pub(crate) memory: u64,
+    pub(crate) is_expiring: bool,
 }
 
 impl StateSize {
@@ -34,7 +35,7 @@ impl StateSize {
     /// in a snapshot and in memory.
     #[must_use]
     pub fn new(entries: usize, bytes: usize) -> Self {
-        StateSize { entries: entries as u64, bytes: bytes as u64, memory: bytes as u64 }
+        StateSize { entries: entries as u64, bytes: bytes as u64, memory: bytes as u64, is_expiring: false }
     }
 
     /// Creates the size of a state that was measured by encoding it. The memory use is only a guess, because
@@ -42,7 +43,7 @@ impl StateSize {
     pub(crate) fn measured(entries: u64, bytes: u64) -> Self {
         let items = entries.saturating_mul(MEASURED_ITEM);
         let overhead = items.min(bytes.saturating_sub(entries).saturating_mul(MEASURED_BYTE));
-        StateSize { entries, bytes, memory: bytes + overhead }
+        StateSize { entries, bytes, memory: bytes + overhead, is_expiring: false }
     }
 
     pub(crate) fn of(self, measure: Measure) -> u64 {
@@ -56,6 +57,13 @@ impl StateSize {
     #[must_use]
     pub fn with_memory(self, memory: usize) -> Self {
         StateSize { memory: memory as u64, ..self }
+    }
+
+    /// Declares that all of the state expires automatically, which lets it use the quota's reserve.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn expiring(self) -> Self {
+        StateSize { is_expiring: true, ..self }
     }
 
     /// Creates the size of a state whose entries are all holders, waiters or subscribers.

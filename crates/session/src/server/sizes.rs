@@ -44,6 +44,15 @@ pub trait Sizes {
         self.growth(session, command)
     }
 
+    /// Returns the parts of [`Sizes::state_bytes`] and [`Sizes::state_memory`] that belong to resources whose
+    /// commands are [`Growth::Expiring`].
+    ///
+    /// This method must be cheap.
+    #[doc(hidden)]
+    fn expiring(&self) -> (u64, u64) {
+        (0, 0)
+    }
+
     /// Returns a job that measures the resources that have changed.
     ///
     /// The caller must call [`Sizes::end_measuring`] before it calls this method again.
@@ -110,6 +119,9 @@ pub enum Growth {
     /// The state can still grow if an earlier command removes the same data first. While the state is above
     /// its quota, the leader therefore accepts only one such command at a time.
     Exchanges,
+    /// The command adds a little data that expires automatically, as a call to a rate limiter does. It is
+    /// accepted above the quota until a small reserve is used up.
+    Expiring,
 }
 
 /// The measured size of a resource.

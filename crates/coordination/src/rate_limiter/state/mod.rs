@@ -217,10 +217,11 @@ impl RateLimiter {
     }
 
     fn state_size(&self) -> StateSize {
-        self.ledger.size().with_requests(REQUESTS_PER_CALL * self.lines.len())
+        self.ledger.size().with_requests(REQUESTS_PER_CALL * self.lines.len()).expiring()
     }
 
-    /// Reports no growth for a known bucket, so that its calls are still decided when the quota is full.
+    /// Reports no growth for a known bucket, so that its calls are still decided when the quota and its
+    /// reserve are full.
     fn size_change(&self, measure: Measure, _: Caller, command: u16, body: &Bytes) -> Option<SizeChange> {
         let body = (command == Acquire::NUMBER).then_some(body)?;
         let Acquire { call, wait_ms } = postcard::from_bytes(body).ok()?;

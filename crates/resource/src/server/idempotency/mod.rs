@@ -177,8 +177,12 @@ impl Registry {
         match growth {
             // The original request may have filled the quota, but its retry must still get the stored
             // response.
-            Growth::Stores | Growth::Replaces | Growth::Exchanges if is_repeat => Growth::Passing,
-            Growth::Replaces | Growth::Exchanges | Growth::Passing if adds_record => Growth::Stores,
+            Growth::Stores | Growth::Replaces | Growth::Exchanges | Growth::Expiring if is_repeat => {
+                Growth::Passing
+            }
+            Growth::Replaces | Growth::Exchanges | Growth::Passing | Growth::Expiring if adds_record => {
+                Growth::Stores
+            }
             Growth::Frees | Growth::Reads if !is_short => Growth::Passing,
             growth => growth,
         }

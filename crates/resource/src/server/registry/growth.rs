@@ -92,11 +92,11 @@ impl Registry {
         operation: Operation,
         body: Bytes,
     ) -> Option<Growth> {
-        let (_, growth, change) = self.predict(measure, session, operation, body)?;
-        Some(if growth == Growth::Stores && change.after <= change.before {
-            Growth::Replaces
-        } else {
-            growth
+        let (resource, growth, change) = self.predict(measure, session, operation, body)?;
+        Some(match growth {
+            Growth::Stores if change.after <= change.before => Growth::Replaces,
+            Growth::Stores if self.state.resources.get(&resource)?.size.is_expiring => Growth::Expiring,
+            growth => growth,
         })
     }
 

@@ -45,6 +45,8 @@ pub(crate) struct Totals {
     bytes: u64,
     /// Invariant: the sum of [`Slot::memory`].
     memory: u64,
+    /// Invariant: the parts of `bytes` and `memory` that belong to resources whose state expires.
+    expiring: (u64, u64),
     /// The changes that haven't been measured yet, and that aren't part of the running measurement.
     changed: Changes,
     /// The changes that are being measured right now.
@@ -81,12 +83,18 @@ impl Totals {
     pub(crate) fn add(&mut self, resource: ResourceId, slot: &mut Slot) {
         self.bytes += slot.bytes();
         self.memory += slot.memory();
+        if slot.size.is_expiring {
+            self.add_expiring(slot);
+        }
         self.update(resource, slot);
     }
 
     pub(crate) fn remove(&mut self, resource: ResourceId, slot: &Slot) {
         self.bytes -= slot.bytes();
         self.memory -= slot.memory();
+        if slot.size.is_expiring {
+            self.expiring = (self.expiring.0 - slot.bytes(), self.expiring.1 - slot.memory());
+        }
         self.changed.bytes -= self.changed.resources.remove(&resource).unwrap_or(0);
     }
 
@@ -119,6 +127,16 @@ impl Totals {
         let before = mem::replace(&mut slot.size, size);
         self.bytes = self.bytes - before.bytes + size.bytes;
         self.memory = self.memory - before.memory + size.memory;
+        if before.is_expiring {
+            let (bytes, memory) = self.expiring;
+            self.expiring = (bytes - before.bytes + size.bytes, memory - before.memory + size.memory);
+        } else if size.is_expiring {
+            self.add_expiring(slot);
+        }
+    }
+
+    fn add_expiring(&mut self, slot: &Slot) {
+        self.expiring = (self.expiring.0 + slot.bytes(), self.expiring.1 + slot.memory());
     }
 
     fn is_out_of_date(&self, resource: ResourceId) -> bool {
@@ -220,6 +238,10 @@ impl Sizes for Registry {
 
     fn memory_growth(&self, session: SessionId, command: &Bytes) -> Growth {
         self.growth_by(Measure::Memory, session, command)
+    }
+
+    fn expiring(&self) -> (u64, u64) {
+        self.state.totals.expiring
     }
 
     fn queues(&self, after: &str, now: ClusterTime) -> QueuePage {
