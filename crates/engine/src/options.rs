@@ -60,6 +60,10 @@ pub struct Options {
     pub outbox_bytes: u64,
     /// The maximum size of one command or query, in bytes.
     pub command_bytes: usize,
+    /// The maximum memory used by the commands that all sessions have queued at the leader, in bytes.
+    pub queued_command_bytes: usize,
+    /// The maximum memory used by the waiting reads of all connections, in bytes.
+    pub waiting_read_bytes: usize,
     /// The addresses in `bootstrap` or `join` that resolve to several servers.
     pub shared_addresses: Vec<Address>,
     /// The maximum size of a response to a command or query that the transport can carry, in bytes.
@@ -139,6 +143,8 @@ impl Options {
             outbox_events: limits::OUTBOX_EVENTS,
             outbox_bytes: limits::OUTBOX_BYTES,
             command_bytes: limits::COMMAND_BYTES,
+            queued_command_bytes: 128 << 20,
+            waiting_read_bytes: 64 << 20,
             shared_addresses: Vec::new(),
             reply_bytes: limits::REPLY_BYTES,
             snapshot_log_bytes: limits::SNAPSHOT_LOG_BYTES,

@@ -16,7 +16,7 @@ pub(crate) fn limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
         let (root, files): (_, &[&str]) = if controllers.is_empty() {
             ("/sys/fs/cgroup", &["memory.max", "memory.high"])
         } else if controllers.split(',').any(|controller| controller == "memory") {
-            ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"])
+            ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes", "memory.stat"])
         } else {
             return None;
         };
@@ -26,9 +26,16 @@ pub(crate) fn limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
         let paths =
             groups.flat_map(|group| files.iter().map(move |file| Path::new(root).join(group).join(file)));
         let texts = paths.filter_map(|path| read(&path));
-        texts.filter_map(|text| text.trim().parse::<u64>().ok()).min()
+        texts.filter_map(|text| limit_in(&text)).min()
     };
     groups.lines().filter_map(limit_of).min().filter(|bytes| *bytes < UNLIMITED)
+}
+
+/// Parses a file that contains only a limit, or cgroup v1's `memory.stat`. That file includes the limits of
+/// ancestors that a container can't see.
+fn limit_in(text: &str) -> Option<u64> {
+    let inherited = text.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
+    inherited.unwrap_or(text).trim().parse().ok()
 }
 
 /// Returns the bytes in a field of a file in `/proc`, such as `MemTotal:` in `/proc/meminfo`.
@@ -61,7 +68,7 @@ mod tests {
 
     #[test]
     fn the_lowest_limit_of_the_group_and_its_parents_counts() {
-        let v1 = "memory/memory.limit_in_bytes";
+        let (v1, stat) = ("memory/memory.limit_in_bytes", "memory/memory.stat");
         for (groups, files, expected) in [
             ("0::/\n", &[("memory.max", "1000\n")][..], Some(1_000)),
             ("0::/\n", &[("memory.max", "max\n")], None),
@@ -71,6 +78,8 @@ mod tests {
             ("0::/a/b\n", &[("a/b/memory.max", "max"), ("a/memory.max", "2000")], Some(2_000)),
             ("5:cpu:/\n4:memory:/docker/1f\n0::/\n", &[(v1, "3000\n")], Some(3_000)),
             ("4:memory:/\n", &[(v1, "9223372036854771712\n")], None),
+            ("4:memory:/a\n", &[(v1, "3000"), (stat, "rss 5\nhierarchical_memory_limit 800\n")], Some(800)),
+            ("4:memory:/\n", &[(stat, "rss 5\nhierarchical_memory_limit 9223372036854771712\n")], None),
             ("", &[("memory.max", "1000")], None),
         ] {
             let read = |path: &Path| match path.strip_prefix("/sys/fs/cgroup") {

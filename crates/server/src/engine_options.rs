@@ -10,6 +10,7 @@ use atomix_protocol::nameplate::parse_name;
 use atomix_protocol::{BootNonce, ClusterId, EntryNumber, Incarnation, MemberKind, limits, oversize};
 use atomix_transport::Transport;
 
+use crate::buffers::Memory;
 use crate::server::{descriptors_for_links, random_u64, random_u128};
 use crate::{ServerError, ServerOptions};
 
@@ -185,9 +186,7 @@ pub(crate) fn engine_options(
     engine.compare_interval = Some(options.compare_interval).filter(|interval| !interval.is_zero());
     engine.superusers.clone_from(&options.superusers);
     let host = &*options.host;
-    let memory = host.memory_limit_bytes().into_iter().chain(host.machine_memory_bytes()).min();
-    engine.default_memory_quota =
-        memory.map(|bytes| bytes / limits::MEMORY_PER_STATE).filter(|bytes| *bytes > 0);
+    Memory::of(options).fit_engine(&mut engine);
     engine.fresh_incarnation = Incarnation(random_u128(host)?);
     engine.fresh_cluster = ClusterId(random_u128(host)?);
     engine.clock_number = host.wall_clock().and_then(clock_number).map(|number| (number, host.now()));

@@ -37,8 +37,6 @@ const IDLE: Duration = Duration::from_secs(1);
 const LARGE_BYTES: usize = 4 << 10;
 /// The weight of the previous estimate in the moving average. The latest measurement has a weight of one.
 const SMOOTHING: u128 = 3;
-/// The maximum memory used by the queued commands of all sessions.
-const QUEUED_BYTES: usize = 128 << 20;
 /// The memory that a queued command uses in addition to its payload.
 const COMMAND_OVERHEAD: usize = 160;
 
@@ -171,7 +169,7 @@ impl Leader {
             }
         }
         let size = command.size();
-        if !limits::has_share(queue.bytes, self.queueing.bytes + size, QUEUED_BYTES) {
+        if !limits::has_share(queue.bytes, self.queueing.bytes + size, node.options.queued_command_bytes) {
             node.stats.not_logged += 1;
             let sequence = command.header.sequence;
             return node

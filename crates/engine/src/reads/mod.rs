@@ -26,9 +26,6 @@ use crate::node::accounts::Amounts;
 /// The maximum number of waiting reads per connection.
 const READS: usize = 4_096;
 
-/// The maximum memory used by the waiting reads of all connections.
-const READ_BYTES: usize = 64 << 20;
-
 /// A follower serves weaker reads only if it heard from the leader within this many heartbeat intervals (Q4).
 /// This is also how long a linearizable read may wait at a follower (Q6).
 const FRESH_HEARTBEATS: u32 = 2;
@@ -61,7 +58,11 @@ impl Reads {
             return node.refuse_and_close(link, "the query is too large");
         }
         if client.reads >= READS
-            || !limits::has_share(client.read_bytes, self.waiting.bytes + read.size(), READ_BYTES)
+            || !limits::has_share(
+                client.read_bytes,
+                self.waiting.bytes + read.size(),
+                node.options.waiting_read_bytes,
+            )
             || (conditions.has_limits && limits::check_bytes(node, link, read.size()).is_err())
         {
             return refuse(node, link, header.ticket, NotAnswered::Busy);

@@ -15,6 +15,8 @@
 //! | A task's key, group, delay and a few headers | Up to 1 KiB more |
 //! | An idempotency record | 350 bytes, plus the response |
 //! | A key or revision in the etcd gateway | 384 bytes, plus the key and the value |
+//! | A held lock | 1.7 KiB |
+//! | A lock or task that is held over HTTP | 800 more bytes, plus 2 KiB for a session's first one |
 //! | A shard | 120 bytes |
 //! | A group, or a set of shards | 5 KiB |
 //! | A custom resource | Its encoded size, plus up to 256 bytes for each item in its outermost collections |

@@ -24,6 +24,10 @@ const REMEMBERED: usize = 1_024;
 /// The maximum number of concurrent polls for one request. Beyond that, the oldest poll is dropped. A dropped
 /// poll gets no wake-up event, so its gateway learns the result only when it resumes the poll.
 const MAX_POLLS: usize = 8;
+/// The memory of one holding in its session and in the registry's tables of instances, without its path.
+const HOLDING_MEMORY: usize = 768;
+/// The unused part of the first tree node for a session's holdings, which has space for eleven.
+const NODE_MEMORY: usize = 10 * size_of::<(InstanceId, Holding)>();
 
 /// A delegated session. Snapshots store the fields of this module's types in order, so don't reorder them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -179,6 +183,12 @@ fn remember<T>(latest: &mut VecDeque<T>, item: T) {
 }
 
 impl Delegate {
+    /// Estimates the memory of the session's grants and requests, in bytes.
+    pub(super) fn memory(&self) -> u64 {
+        let holdings = self.holdings.values().map(|holding| HOLDING_MEMORY + holding.name.path.len());
+        if self.holdings.is_empty() { 0 } else { (NODE_MEMORY + holdings.sum::<usize>()) as u64 }
+    }
+
     pub(super) fn ttl(&self) -> Duration {
         Duration::from_millis(self.ttl_ms)
     }

@@ -33,6 +33,8 @@ pub(crate) struct Delegations {
     /// These remain here while their session is taken out of the table, because that is when resources look
     /// them up.
     absent: OrdMap<SessionId, BTreeMap<InstanceId, Absence>>,
+    /// Invariant: the sum of [`Delegate::memory`].
+    memory: u64,
     /// The session to end in the current log entry. `None` between entries.
     ending: Option<(SessionId, EndReason)>,
 }
@@ -45,6 +47,11 @@ impl Delegations {
 
     pub(crate) fn len(&self) -> usize {
         self.sessions.len()
+    }
+
+    /// Estimates the memory of the sessions' grants and requests, in bytes.
+    pub(crate) fn memory(&self) -> u64 {
+        self.memory
     }
 
     pub(super) fn get(&self, session: SessionId) -> Option<&Delegate> {
@@ -91,6 +98,7 @@ impl Delegations {
         let delegate = self.sessions.remove(&session)?;
         self.deadlines.remove(&(delegate.due(), session));
         self.origins.remove(&(delegate.origin, session));
+        self.memory -= delegate.memory();
         Some(Arc::unwrap_or_clone(delegate))
     }
 
@@ -101,6 +109,7 @@ impl Delegations {
         if !delegate.is_cut_off {
             self.origins.insert((delegate.origin, session));
         }
+        self.memory += delegate.memory();
         self.sessions.insert(session, Arc::new(delegate));
     }
 

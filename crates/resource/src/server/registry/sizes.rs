@@ -233,7 +233,7 @@ impl Sizes for Registry {
     }
 
     fn state_memory(&self, now: ClusterTime) -> u64 {
-        self.state.totals.memory + self.state.idempotency.memory(now)
+        self.state.totals.memory + self.state.idempotency.memory(now) + self.state.delegations.memory()
     }
 
     fn memory_growth(&self, session: SessionId, command: &Bytes) -> Growth {

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::capacity::Capacity;
 use crate::state::context::{Caller, Context};
 use crate::state::delegation::{Held, Standing};
+use crate::state::memory;
 use crate::state::parts::WaitQueue;
 use crate::state::resource::Deletion;
 use crate::wire::grant::{GrantEvent, Refusal, Verdict, Wait};
@@ -274,7 +275,10 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
     #[doc(hidden)]
     #[must_use]
     pub fn size(&self) -> crate::state::size::StateSize {
-        crate::state::size::StateSize::of_requests(self.held.len() + self.queue.len())
+        let size = crate::state::size::StateSize::of_requests(self.held.len() + self.queue.len());
+        // Most locks have one holder, which leaves the rest of its tree node unused.
+        let node = if self.held.is_empty() { 0 } else { memory::node::<(Caller, (Index, C::Wants))>() };
+        size.with_memory(size.memory as usize + node)
     }
 
     /// Returns the current status of a request.
