@@ -19,13 +19,14 @@ one in line takes over. An elected leader that you revoke goes to the back of th
 candidates.
 
 Revoking a shard doesn't move it. The same member gets it again with a new token, which restarts its
-handler. To move a member's shards, use `atomix shards remove`.
+handler. With --token, the member's other shards keep running, and the default for --grace includes
+its stop timeout. To move a member's shards, use `atomix shards remove`.
 
 Use --token to make sure that you only revoke the holder you mean, even if you retry the command or
 the lock changes hands in the meantime. `atomix lock status` shows the holder's session and fencing
 token, and `atomix holders` shows which client it is.
 
-The holder also loses any permits, read locks or shards that it acquired earlier at the same path.
+The holder also loses any permits or read locks that it acquired earlier at the same path.
 
 The next client only takes over once the holder has released what was revoked. If the holder doesn't
 release it within --grace, the cluster ends the holder's session, which also releases everything

@@ -54,7 +54,8 @@ impl Revocation {
 
     /// Restricts the revocation to the grant with this fencing token or epoch.
     ///
-    /// If the same session holds older read locks or permits of the resource, those are revoked too.
+    /// If the same session holds older read locks or permits of the resource, those are revoked too. Its
+    /// other shards aren't affected.
     pub fn token(self, token: impl Into<u64>) -> Self {
         Revocation(Selection { token: Some(Index(token.into())), ..self.0 })
     }
@@ -68,7 +69,8 @@ impl Revocation {
 
     /// Sets how long a holder has to release its grants before the cluster ends its session.
     ///
-    /// The default is half of the holder's session timeout. The cluster allows at most 24 hours.
+    /// The default is half of the holder's session timeout, plus the member's stop timeout if you revoke one
+    /// shard by its token. The cluster allows at most 24 hours.
     pub fn grace(self, grace: Duration) -> Self {
         Revocation(Selection { grace_ms: Some(millis(grace)), ..self.0 })
     }

@@ -2,13 +2,16 @@
 //! after a grace period.
 //!
 //! An *order* is an operator's command to revoke grants or to end a session. A revocation covers all of a
-//! session's grants on one resource, up to and including the token `through`.
+//! session's grants on one resource, up to and including the token `through`. If the order names a token and
+//! the resource supports it, a *single* revocation covers only that grant. Such a resource knows which of its
+//! grants are revoked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use atomix_protocol::envelope::OpenResource;
 use atomix_protocol::expulsion::Expulsion;
+use atomix_protocol::feature::Feature;
 use atomix_protocol::{Index, ResourceId, SessionId, codec, limits};
 use atomix_session::{Context as EntryContext, Intervention, TimerId};
 use bytes::Bytes;
@@ -21,7 +24,9 @@ use crate::state::context::Caller;
 use crate::state::resource::kind_name;
 use crate::state::{audit_log, permissions};
 use crate::wire::millis;
-use crate::wire::revocation::{Holding, Order, OrderReply, Progress, Selection, notice_address};
+use crate::wire::revocation::{
+    Holding, Order, OrderReply, Progress, Selection, notice_address, single_notice,
+};
 
 /// How many expulsions are remembered after their sessions end, so that a client that was unreachable can
 /// still learn the reason.
@@ -152,21 +157,37 @@ impl State {
         if holders.len() > 1 && !selection.all {
             return OrderReply::SeveralHolders;
         }
+        let is_single = cx.level(Feature::SingleRevocations.name()) > 0 && self.revokes_singly(resource);
+        let single = grants.iter().find(|(_, token)| is_single && selection.token == Some(*token));
         // Publish the notices first, so that a holder already knows the reason when it learns of the loss.
-        publish_notices(cx, &grants, &holders);
-        let outcome = self.change(cx, resource, |machine, mut context| {
-            for (session, through) in &holders {
-                machine.revoke_grants(&mut context, *session, *through);
-            }
-        });
-        if let CallOutcome::Stopped(reason) = outcome {
-            return OrderReply::Stopped(reason);
-        }
+        let outcome = if let Some(&(request, _)) = single {
+            cx.publish(
+                vec![(request.session, notice_address(request.instance))],
+                single_notice(request.sequence),
+            );
+            self.change(cx, resource, |machine, mut context| machine.revoke_one(&mut context, request))
+        } else {
+            publish_notices(cx, &grants, &holders);
+            self.change(cx, resource, |machine, mut context| {
+                for (session, through) in &holders {
+                    machine.revoke_grants(&mut context, *session, *through);
+                }
+                Duration::ZERO
+            })
+        };
+        let extra_grace = match outcome {
+            CallOutcome::Done(extra_grace) => extra_grace,
+            CallOutcome::Stopped(reason) => return OrderReply::Stopped(reason),
+            CallOutcome::Missing => Duration::ZERO,
+        };
         let mut holdings = Vec::new();
         for (session, through) in holders {
             // A session that already ended has no timeout. Its cleanup will release its grants soon.
             let timeout = cx.timeout_of(session).unwrap_or_default();
-            let grace = selection.grace_ms.map_or(timeout / 2, Duration::from_millis).min(MAX_GRACE);
+            let grace = selection
+                .grace_ms
+                .map_or(extra_grace.saturating_add(timeout / 2), Duration::from_millis)
+                .min(MAX_GRACE);
             let deadline = cx.time().plus(grace);
             self.revocations.graces.insert(cx.timers().set(deadline), Grace { resource, session, through });
             cx.intervene(Intervention::Revoked {
@@ -212,7 +233,7 @@ impl State {
         let is_open = cx.timeout_of(session).is_some();
         if is_open
             && !self.revocations.is_expelled(session)
-            && self.keeps(grace)
+            && self.kept(grace).any(|token| !self.has_own_grace(cx, grace, token))
             && let Some(slot) = self.resources.get(&resource)
         {
             self.revocations.expelled.insert(session, Expulsion::RevocationIgnored);
@@ -227,17 +248,36 @@ impl State {
         Progress::answer(match *progress {
             Progress::Handover { ref path, session, through } => {
                 let resource = self.paths.get(path.as_str()).copied();
-                !resource.is_some_and(|resource| self.keeps(Grace { resource, session, through }))
+                resource
+                    .is_none_or(|resource| self.kept(Grace { resource, session, through }).next().is_none())
             }
             Progress::Ending(session) => !self.revocations.is_expelled(session),
         })
     }
 
-    /// Returns whether a session still holds any of the revoked grants. Grants on a stopped resource don't
-    /// count, because the session can't release them.
-    fn keeps(&self, Grace { resource, session, through }: Grace) -> bool {
-        let grants = self.grants_at(resource, Some(session)).unwrap_or_default();
-        grants.iter().any(|(holder, token)| holder.session == session && *token <= through)
+    /// Returns the tokens of the revoked grants that a session still holds. Grants on a stopped resource
+    /// don't count, because the session can't release them.
+    fn kept(&self, Grace { resource, session, through }: Grace) -> impl Iterator<Item = Index> {
+        let grants = self.grants_at(resource, Some(session)).unwrap_or_default().into_iter();
+        let is_spared = move |request| {
+            self.resources.get(&resource).and_then(|slot| slot.machine.is_revoked(request)) == Some(false)
+        };
+        let revoked = grants.filter(move |(request, token)| {
+            request.session == session && *token <= through && !is_spared(*request)
+        });
+        revoked.map(|(_, token)| token)
+    }
+
+    /// Returns whether an earlier grant than that of `ended` was revoked singly, and still has time.
+    fn has_own_grace(&self, cx: &EntryContext<'_>, ended: Grace, token: Index) -> bool {
+        token < ended.through
+            && cx.level(Feature::SingleRevocations.name()) > 0
+            && self.revokes_singly(ended.resource)
+            && self.revocations.graces.values().any(|grace| *grace == Grace { through: token, ..ended })
+    }
+
+    pub(crate) fn revokes_singly(&self, resource: ResourceId) -> bool {
+        self.resources.get(&resource).is_some_and(|slot| slot.machine.revokes_singly())
     }
 
     /// Returns a resource's revocable grants, or the response that explains why nothing can be revoked.

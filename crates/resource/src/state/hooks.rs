@@ -1,6 +1,7 @@
 //! Extra callbacks that only built-in resource types provide to the registry and to handles.
 
 use std::io::Read;
+use std::time::Duration;
 
 use atomix_protocol::feature::Feature;
 use atomix_protocol::{ClusterTime, Index, Sequence, SessionId};
@@ -23,6 +24,10 @@ type JudgeToken<R> = fn(&R, Index) -> Option<Result<(), FenceRefusal>>;
 
 /// Applies a new configuration to the state. The last argument reports whether a feature is enabled.
 type Reconfigure<R> = fn(&mut R, <R as Resource>::Configuration, &dyn Fn(Feature) -> bool);
+
+/// Revokes the grant of one request, and returns how much longer than usual its holder may need to release
+/// it.
+type RevokeOne<R> = fn(&mut R, &mut Context<'_>, Caller) -> Duration;
 
 /// Predicts how a command would change the state's size, given the command's caller, number and body.
 type PredictChange<R> = fn(&R, Measure, Caller, u16, &Bytes) -> Option<SizeChange>;
@@ -77,6 +82,11 @@ pub struct Hooks<R: Resource> {
     /// Finds the request that holds the task with the given token. A gateway's transaction needs this hook to
     /// complete a task on behalf of the delegated session that took it.
     pub request_of_token: fn(&R, Index) -> Option<Caller>,
+    /// Lets an operator revoke a grant without affecting the earlier grants of the same session. The registry
+    /// notifies the holder. A resource type that sets this hook must also set `is_revoked`.
+    pub revoke_one: Option<RevokeOne<R>>,
+    /// Returns whether the grant of a request was revoked.
+    pub is_revoked: Option<fn(&R, Caller) -> bool>,
     /// Called when a client opens the resource while no other session has it open. The hook receives that
     /// client's configuration. It isn't called when a client reopens the resource during session recovery.
     ///
@@ -132,6 +142,8 @@ impl<R: Resource> Hooks<R> {
         has_written: None,
         judge_token: |_, _| None,
         request_of_token: |_, _| None,
+        revoke_one: None,
+        is_revoked: None,
         opened_unused: None,
         session_closes: None,
         leader_changed: None,

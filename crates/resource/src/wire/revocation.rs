@@ -9,7 +9,7 @@ use atomix_protocol::envelope::{Envelope, OpenResource, Sharing};
 use atomix_protocol::expulsion::REVOCATIONS;
 use atomix_protocol::overview::ClientInfo;
 use atomix_protocol::tags::PROGRESS;
-use atomix_protocol::{Index, InstanceId, SessionId, codec};
+use atomix_protocol::{Index, InstanceId, Sequence, SessionId, codec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -152,6 +152,17 @@ pub(crate) fn notice_address(instance: InstanceId) -> InstanceId {
     InstanceId(NOTICE | instance.0)
 }
 
+/// Encodes the notice that only the grant of `request` was revoked. A client of 0.2.0 ignores it, because it
+/// isn't just a token.
+pub(crate) fn single_notice(request: Sequence) -> Bytes {
+    codec::to_bytes(&(Index::ZERO, request))
+}
+
+/// Decodes a [`single_notice`].
+pub(crate) fn noticed_request(notice: &[u8]) -> Option<Sequence> {
+    codec::from_bytes(notice).ok().map(|(_, request): (Index, _)| request)
+}
+
 /// Returns the instance that a [`notice_address`] belongs to, or `None` for any other address.
 pub(crate) fn noticed_instance(address: InstanceId) -> Option<InstanceId> {
     (address.0 & NOTICE != 0).then_some(InstanceId(address.0 & !NOTICE))
@@ -207,6 +218,8 @@ mod tests {
         assert_eq!(Progress::decode(&handover.encode()), Some(handover));
         assert_eq!(Progress::Ending(session).encode()[..], [45, 1, 7]);
         assert_eq!(Progress::answer(true)[..], [45, 1]);
+        assert_eq!(single_notice(Sequence(5))[..], [0, 5]);
+        assert!(codec::from_bytes::<Index>(&single_notice(Sequence(5))).is_err());
         assert_eq!(notice_address(InstanceId(3)), InstanceId(0x4000_0000_0000_0003));
     }
 }

@@ -155,6 +155,23 @@ impl Shards {
         }
         cx.publish(holders, &ShardsEvent::Revoked { through });
     }
+
+    /// Revokes only the shard that `claim` acquired, and returns its holder's stop timeout.
+    ///
+    /// A member of 0.2.0 ignores the registry's notice, and would take [`ShardsEvent::Revoked`] to cover its
+    /// earlier shards too. We therefore also ask for the shard back, which may take that much longer.
+    pub(super) fn revoke_one(&mut self, cx: &mut Context<'_>, claim: Caller) -> Duration {
+        let Some(shard) = self.claims.get(&claim) else { return Duration::ZERO };
+        let Some(grant) = self.grants.get_mut(shard) else { return Duration::ZERO };
+        grant.is_revoked = true;
+        let (process, grants) = (grant.process, vec![(shard.clone(), grant.token)]);
+        cx.publish([process], &ShardsEvent::Recalled { process: process.sequence, grants });
+        Duration::from_millis(self.terms_of(process).and_then(|terms| terms.stop_timeout_ms).unwrap_or(0))
+    }
+
+    pub(super) fn is_revoked(&self, claim: Caller) -> bool {
+        self.claims.get(&claim).and_then(|shard| self.grants.get(shard)).is_some_and(|grant| grant.is_revoked)
+    }
 }
 
 impl Apply<Claim> for Shards {
@@ -196,6 +213,7 @@ impl Apply<Release> for Shards {
 impl Granting for Shards {
     type Grant = Option<u32>;
     type Leave = Release;
+    const REVOKES_SINGLE_GRANTS: bool = true;
 
     fn told(event: ShardsEvent) -> Option<GrantEvent<Option<u32>>> {
         if let ShardsEvent::Revoked { through } = event {

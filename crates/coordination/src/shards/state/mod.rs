@@ -223,6 +223,8 @@ impl Resource for Shards {
         state_size: Some(Self::state_size),
         judge_token: Self::judge_token,
         leader_changed: Some(Self::leader_changed),
+        revoke_one: Some(Self::revoke_one),
+        is_revoked: Some(Self::is_revoked),
         ..Hooks::NONE
     };
     type Operations = ShardsOperations;

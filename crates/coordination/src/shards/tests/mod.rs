@@ -18,6 +18,7 @@ mod health;
 mod legacy;
 mod model;
 mod newcomers;
+mod revocations;
 mod supervision;
 mod team;
 

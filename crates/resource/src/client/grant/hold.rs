@@ -14,7 +14,7 @@ use thiserror::Error;
 use tokio::sync::watch;
 
 use super::requests::AnyRequests;
-use super::revocations::Revocable;
+use super::revocations::{BY_OPERATOR, Revocable};
 use super::running::run_while_valid;
 use crate::client::fencing::Fencing;
 use crate::client::joinable::Joinable;
@@ -233,7 +233,7 @@ impl Grant {
     }
 
     fn is_revoked_by_operator(&self) -> bool {
-        self.requests.revoked_by_operator() >= self.index
+        self.requests.revoked_by_operator() >= self.index || *self.revoked.borrow() == BY_OPERATOR
     }
 
     fn give_back(&self) {

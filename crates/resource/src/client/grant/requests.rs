@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use super::encoded::Encoded;
 use super::pending::{Pending, Queued, Reply};
 use super::request::Request;
-use super::revocations::Revocations;
+use super::revocations::{BY_OPERATOR, BY_RESOURCE, Revocations};
 use super::waiters::Waiters;
 use crate::client::handle::{Handle, is_between_sessions};
 use crate::client::per_session::PerSession;
@@ -23,7 +23,7 @@ use crate::error::ResourceError;
 use crate::state::operation::{Apply, Operation};
 use crate::state::resource::{Resource, is_user_defined};
 use crate::wire::grant::{GrantEvent, Refusal, Verdict, Wait};
-use crate::wire::revocation::notice_address;
+use crate::wire::revocation::{notice_address, noticed_request};
 
 /// A resource that hands out grants, such as locks, permits or tasks, to the clients that request them.
 ///
@@ -38,8 +38,8 @@ pub trait Granting: Resource + Apply<Self::Leave> {
 
     /// Whether the resource revokes grants individually.
     ///
-    /// If this is `true`, the resource revokes a grant by sending a second verdict, [`Refusal::Revoked`], for
-    /// the request that received it. Such a resource doesn't use [`GrantEvent::Revoked`].
+    /// If this is `true`, the resource can revoke a grant by sending a second verdict, [`Refusal::Revoked`],
+    /// for the request that received it.
     const REVOKES_SINGLE_GRANTS: bool = false;
 
     /// Returns the command that cancels a request whose grant the application hasn't seen.
@@ -103,14 +103,17 @@ impl<S: Granting> InSession<S> {
         let revocable = revocations.clone();
         let events = handle.events(move |index, event| match event.map(S::told) {
             Ok(Some(GrantEvent::Decided { request, verdict: Verdict::Refused(Refusal::Revoked) })) => {
-                revocable.revoke(request);
+                revocable.revoke(request, BY_RESOURCE);
             }
             Ok(Some(GrantEvent::Decided { request, verdict })) => {
                 if let Some(decided) = decided(index, verdict) {
                     told.decide(request, decided);
                 }
             }
-            Ok(Some(GrantEvent::Revoked { through })) => told.revoke(through),
+            Ok(Some(GrantEvent::Revoked { through })) => {
+                told.revoke(through);
+                revocable.revoke_through(through);
+            }
             // The missing event may have been a custom resource's verdict that was too large for a frame.
             // Fail all waiting requests, because one of them might otherwise wait forever.
             Err(ResourceError::Lagged) if is_user_defined(S::KIND) => {
@@ -123,10 +126,12 @@ impl<S: Granting> InSession<S> {
             // The event that couldn't be decoded may have been the verdict for any of the waiting requests.
             Err(error) => told.fail(&error.into()),
         });
-        let noted = waiting.clone();
+        let (noted, revocable) = (waiting.clone(), revocations.clone());
         let note = move |_: Index, notice: &bytes::Bytes| {
             if let Ok(through) = codec::from_bytes(notice) {
                 noted.note_operator(through);
+            } else if let Some(request) = noticed_request(notice) {
+                revocable.revoke(request, BY_OPERATOR);
             }
         };
         let notices = handle.session().events(notice_address(handle.instance()), Box::new(note));

@@ -6,6 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use atomix_protocol::{Index, Sequence};
 use tokio::sync::watch;
 
+/// The value of [`Revocable::revoked`] once an operator has revoked just that grant.
+pub(super) const BY_OPERATOR: Index = Index(u64::MAX);
+/// The value of [`Revocable::revoked`] once the resource has withdrawn just that grant.
+pub(super) const BY_RESOURCE: Index = Index(u64::MAX - 1);
+
 /// The revocable requests and grants of one session. The event callback accesses this table while it holds
 /// the session's lock.
 #[derive(Default)]
@@ -18,7 +23,7 @@ pub(super) struct Revocations(Mutex<BTreeMap<Sequence, watch::Sender<Index>>>);
 pub(super) struct Revocable {
     table: Arc<Revocations>,
     request: Sequence,
-    /// Changes from zero to the maximum index when the grant is revoked.
+    /// The grant is revoked once this reaches its entry number.
     pub(super) revoked: watch::Receiver<Index>,
 }
 
@@ -29,9 +34,17 @@ impl Revocations {
         Revocable { table: self.clone(), request, revoked }
     }
 
-    pub(super) fn revoke(&self, request: Sequence) {
+    /// Revokes the grant of one request. `cause` is [`BY_OPERATOR`] or [`BY_RESOURCE`].
+    pub(super) fn revoke(&self, request: Sequence, cause: Index) {
         if let Some(sender) = self.senders().get(&request) {
-            sender.send_replace(Index(u64::MAX));
+            sender.send_modify(|revoked| *revoked = cause.max(*revoked));
+        }
+    }
+
+    /// Revokes all grants that were issued at or before the entry number `through`.
+    pub(super) fn revoke_through(&self, through: Index) {
+        for sender in self.senders().values() {
+            sender.send_modify(|revoked| *revoked = through.max(*revoked));
         }
     }
 

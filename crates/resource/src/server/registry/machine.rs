@@ -4,6 +4,7 @@ use std::any::Any;
 use std::io::{self, Read, Write};
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
 use atomix_protocol::access::Right;
 use atomix_protocol::feature::Feature;
@@ -83,6 +84,9 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn request_of_token(&self, token: Index) -> Option<Caller>;
     fn revocable_grants(&self, session: Option<SessionId>) -> Option<Vec<(Caller, Index)>>;
     fn revoke_grants(&mut self, cx: &mut Context<'_>, session: SessionId, through: Index);
+    fn revokes_singly(&self) -> bool;
+    fn revoke_one(&mut self, cx: &mut Context<'_>, request: Caller) -> Duration;
+    fn is_revoked(&self, request: Caller) -> Option<bool>;
     /// Calls the `opened_unused` hook, unless the configuration can't be decoded.
     fn opened_unused(&mut self, configuration: &Bytes, is_on: &dyn Fn(Feature) -> bool);
     fn session_closes(&mut self, session: SessionId);
@@ -168,6 +172,18 @@ impl<R: Resource> Machine for R {
 
     fn revoke_grants(&mut self, cx: &mut Context<'_>, session: SessionId, through: Index) {
         run::<R, _>(|| Resource::revoke_grants(self, cx, session, through));
+    }
+
+    fn revokes_singly(&self) -> bool {
+        R::HOOKS.revoke_one.is_some()
+    }
+
+    fn revoke_one(&mut self, cx: &mut Context<'_>, request: Caller) -> Duration {
+        R::HOOKS.revoke_one.map_or(Duration::ZERO, |revoke_one| revoke_one(self, cx, request))
+    }
+
+    fn is_revoked(&self, request: Caller) -> Option<bool> {
+        Some(R::HOOKS.is_revoked?(self, request))
     }
 
     fn opened_unused(&mut self, configuration: &Bytes, is_on: &dyn Fn(Feature) -> bool) {

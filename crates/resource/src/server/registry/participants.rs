@@ -19,7 +19,9 @@ impl State {
         &'a self,
         ListParticipants { selection, from, .. }: &ListParticipants,
     ) -> Box<dyn Iterator<Item = ResourceParticipants<'a>> + 'a> {
-        let revoked = self.revocations.revoked_tokens();
+        let mut revoked = self.revocations.revoked_tokens();
+        // These resources mark their revoked grants themselves.
+        revoked.retain(|(resource, _), _| !self.revokes_singly(*resource));
         Box::new(
             self.select(selection, from).map(move |found| mark_revoked(found, &revoked, &self.revocations)),
         )

@@ -7,6 +7,7 @@ use std::time::Duration;
 use atomix_coordination::shards::op::{Join, Leave, SetTerms, Terms};
 use atomix_coordination::shards::{Departure, DistributedShards, Shard, Shards};
 use atomix_resource::encoding::encode_value;
+use atomix_resource::revocation::{Revocation, revoke};
 use atomix_resource::{Handle, Sequence, Sharing};
 
 use super::{Board, Pass, SHARDS, Share, User, before};
@@ -77,6 +78,15 @@ impl User {
         Ok(terms.await.map(drop)?)
     }
 
+    /// Revokes one shard by its token, as long as there are faults.
+    async fn revoke_shard(&mut self, shards: &DistributedShards<String>) -> Pass {
+        let owner = shards.owner_of(self.random.next().to_le_bytes()).await?;
+        if let Some(owner) = owner.filter(|_| !self.results.lock().operators_rest) {
+            revoke(&self.session, SHARDS, Revocation::new().token(owner.token())).await?;
+        }
+        Ok(())
+    }
+
     /// Looks up an owner in three ways, and sometimes acts as an operator.
     pub(super) async fn route(&mut self) -> Pass {
         let shards = DistributedShards::<String>::open(&self.session, SHARDS, INITIAL).await?;
@@ -98,6 +108,7 @@ impl User {
             2 => self.delete(SHARDS).await?,
             3 => drop(shards.inspect().await?),
             4 => self.join_as_before_an_upgrade().await?,
+            5 => self.revoke_shard(&shards).await?,
             _ => {}
         }
         Ok(())
