@@ -2,10 +2,12 @@
 //! directly and through the gateways.
 //!
 //! The upgrade is first [rolled back](rollback) and then repeated. Before and after each step, the two
-//! clients also share every resource type that both support.
+//! clients also share every resource type that both support, and throughout, they compete for the permits of
+//! a [rate limiter](limiter).
 
 mod etcd;
 mod http;
+mod limiter;
 mod rollback;
 mod turns;
 mod work;
@@ -17,6 +19,7 @@ use std::time::Duration;
 
 use atomix_cli::cluster::{Cluster, until};
 
+use self::limiter::Load;
 use self::turns::Turns;
 use super::client::Client;
 use super::release::{Release, WAIT};
@@ -58,7 +61,7 @@ async fn upgraded(release: &Release, servers: &mut Servers, versions: &Versions<
     });
     let [old, new] = &writers;
     let token = old.client.lock(LOCK).await?;
-    let done = Cell::new(false);
+    let (done, load) = (Cell::new(false), Load::default());
     let mut turns = Turns::new(&release.kinds, &gateways, [&old.client, &new.client]);
     let mut adds_nothing = false;
     let upgrade = async {
@@ -69,6 +72,7 @@ async fn upgraded(release: &Release, servers: &mut Servers, versions: &Versions<
             restart_each(release, servers, &writers, &mut turns).await
         };
         old.client.holding("lock run", &[HELD], restarts).await?;
+        load.progress().await?;
         done.set(true);
         Ok(())
     };
@@ -76,9 +80,12 @@ async fn upgraded(release: &Release, servers: &mut Servers, versions: &Versions<
         upgrade,
         old.write(&done),
         new.write(&done),
+        Box::pin(load.run(&old.client, &done)),
+        Box::pin(load.run(&new.client, &done)),
         http::write(&gateways.http, &done),
         etcd::write(&gateways.etcd, &done),
     )?;
+    let permitted = load.check()?;
     let acknowledged = [old.acknowledged.take(), new.acknowledged.take()].concat();
     for Writer { name, client, .. } in &writers {
         let listed = client.run("map list", &[MAP]).await?;
@@ -104,7 +111,8 @@ async fn upgraded(release: &Release, servers: &mut Servers, versions: &Versions<
     };
     Ok(format!(
         "its cluster was upgraded {how}, rolled back and upgraded again under {writes} acknowledged writes and a \
-         held lock, none lost; both clients shared {kinds} kinds{afterwards}"
+         held lock, none lost; a limiter permitted {permitted} calls within its bound; both clients shared \
+         {kinds} kinds{afterwards}"
     ))
 }
 
@@ -145,10 +153,15 @@ async fn make_leader(cluster: &Cluster, server: usize, operator: &Client<'_>) ->
 /// Waits until each client has written some more.
 async fn progress(writers: &[Writer<'_>]) -> Result<()> {
     for Writer { acknowledged, .. } in writers {
-        let goal = acknowledged.borrow().len() + WRITES;
-        until("writes", WAIT, async || (acknowledged.borrow().len() >= goal).then_some(())).await?;
+        progress_of("writes", acknowledged, WRITES).await?;
     }
     Ok(())
+}
+
+/// Waits until a list has `more` items than it has now.
+async fn progress_of<T>(what: &str, list: &RefCell<Vec<T>>, more: usize) -> Result<()> {
+    let goal = list.borrow().len() + more;
+    Ok(until(what, WAIT, async || (list.borrow().len() >= goal).then_some(())).await?)
 }
 
 struct Writer<'a> {
