@@ -1,7 +1,6 @@
 //! The client-side handle to a rate limiter.
 
 mod forecast;
-mod keep_waiting;
 mod own_id;
 mod sending;
 

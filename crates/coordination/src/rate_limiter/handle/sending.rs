@@ -11,7 +11,6 @@ use parking_lot::Mutex;
 
 use super::Decision;
 use super::forecast::{Forecast, Step, Ticket};
-use super::keep_waiting::KeepWaiting as _;
 use super::own_id::OwnId;
 use crate::rate_limiter::error::RateLimitError;
 use crate::rate_limiter::op::{Acquire, Call, Peek, PeekCall, Ruling};
