@@ -62,8 +62,8 @@ pub use crate::resource::revocation::{EndingSession, Handover, Revocation, Revok
 pub use crate::resource::stream::StreamEnd;
 #[doc(no_inline)]
 pub use crate::resource::{
-    CallError, HasEffect, Joinable, Reason, Registry, ResourceError, Resubscribing, Sharing, StreamItem, Ttl,
-    ValueWatch, Version, Versioned,
+    CallError, HasEffect, Joinable, ParseError, Reason, Registry, ResourceError, Resubscribing, Sharing,
+    StreamItem, Ttl, ValueWatch, Version, Versioned,
 };
 #[cfg(feature = "tcp")]
 #[doc(no_inline)]

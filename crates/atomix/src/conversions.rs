@@ -90,6 +90,12 @@ impl From<NotDone> for Error {
     }
 }
 
+impl From<crate::ParseError> for Error {
+    fn from(error: crate::ParseError) -> Self {
+        Error::Settings(error.to_string())
+    }
+}
+
 impl From<SessionError> for Error {
     fn from(error: SessionError) -> Self {
         Error::Resource(error.into())

@@ -74,6 +74,7 @@ const TYPES: &[&[Downcast]] = &[
         effect_as::<crate::EncodingError>,
         effect_as::<crate::FenceRefusal>,
         effect_as::<crate::Lost>,
+        effect_as::<crate::ParseError>,
         effect_as::<crate::ResourceError>,
         effect_as::<crate::StreamEnd>,
         effect_as::<crate::TransactionError>,

@@ -272,19 +272,6 @@ impl From<ResourceError> for Error {
 }
 
 impl Error {
-    /// Returns `true` if the operation had no effect and won't take effect later, so that it is safe to
-    /// retry.
-    #[must_use]
-    pub fn is_not_done(&self) -> bool {
-        self.effect() == Effect::NotDone
-    }
-
-    /// Returns `true` if the operation may have taken effect, or may still do so.
-    #[must_use]
-    pub fn is_unknown(&self) -> bool {
-        self.effect() == Effect::Unknown
-    }
-
     /// Converts an error that has no matching variant, preserving its `Effect`. If the failed call is known
     /// to have changed nothing, the result is [`Error::Refused`]. Otherwise, it is `Error::Resource`.
     pub(crate) fn with_effect_of(
@@ -296,6 +283,8 @@ impl Error {
         }
     }
 }
+
+atomix_resource::effect_methods!(Error);
 
 impl HasEffect for Error {
     fn effect(&self) -> Effect {

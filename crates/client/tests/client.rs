@@ -119,7 +119,7 @@ fn a_waiting_caller_learns_that_the_driver_is_gone() {
         assert!(matches!(command.await, Err(SessionError::Unknown(_))));
         assert!(matches!(query.await, Err(SessionError::Unknown(_))));
         let late = submit(&session, "late").await;
-        assert_eq!(late, Err(SessionError::NotDone(NotDone::SessionEnded)));
+        assert_eq!(late, Err(SessionError::NotDone(NotDone::RuntimeShutDown)));
     });
 }
 

@@ -32,22 +32,7 @@ pub enum LockError {
     Resource(ResourceError),
 }
 
-impl LockError {
-    /// Returns `true` if the operation did not take effect and cannot take effect later.
-    ///
-    /// If the operation was a request for a lock, your application didn't get the lock, and won't get it from
-    /// that request.
-    #[must_use]
-    pub fn is_not_done(&self) -> bool {
-        self.effect() == Effect::NotDone
-    }
-
-    /// Returns `true` if the outcome is unknown: the operation may have taken effect, or may still do so.
-    #[must_use]
-    pub fn is_unknown(&self) -> bool {
-        self.effect() == Effect::Unknown
-    }
-}
+atomix_resource::effect_methods!(LockError);
 
 impl HasEffect for LockError {
     fn effect(&self) -> Effect {

@@ -1,8 +1,9 @@
 //! Types that identify the holder of a lock: its fencing token and its session.
 
 use std::fmt;
+use std::str::FromStr;
 
-use atomix_resource::{Index, SessionId};
+use atomix_resource::{Index, ParseError, SessionId};
 use serde::{Deserialize, Serialize};
 
 /// A fencing token: a number that increases with each new holder of a lock or leadership.
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 /// let (earlier, later) = (Token::from(7), Token::from(12));
 /// assert!(earlier < later);
 /// assert_eq!(later.to_string(), "12"); // For example, to pass it to a child process.
+/// assert_eq!("12".parse(), Ok(later));
 /// assert_eq!(u64::from(later), 12);
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -61,8 +63,16 @@ impl fmt::Display for Token {
     }
 }
 
+impl FromStr for Token {
+    type Err = ParseError;
+
+    fn from_str(text: &str) -> Result<Self, ParseError> {
+        text.parse().map(Token).map_err(|error| ParseError::new(text, "token", error))
+    }
+}
+
 /// The current holder of a lock.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Holder {
     /// The session that holds the lock.
     pub session: SessionId,

@@ -79,6 +79,13 @@ impl AccessToken {
         &self.0
     }
 }
+impl core::str::FromStr for AccessToken {
+    type Err = core::convert::Infallible;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Ok(AccessToken::new(text))
+    }
+}
 
 impl fmt::Debug for AccessToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

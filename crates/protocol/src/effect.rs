@@ -53,6 +53,30 @@ pub trait HasEffect {
     }
 }
 
+/// Adds `is_not_done` and `is_unknown` to error types as inherent methods, so that callers don't have to
+/// import [`HasEffect`].
+#[doc(hidden)]
+#[macro_export]
+macro_rules! effect_methods {
+    ($($error:ident $(<$parameter:ident>)?),*) => {$(
+        impl$(<$parameter>)? $error$(<$parameter>)? {
+            /// Returns `true` if the operation did not take effect and cannot take effect later, so that it
+            /// is safe to retry.
+            #[must_use]
+            pub fn is_not_done(&self) -> bool {
+                $crate::HasEffect::is_not_done(self)
+            }
+
+            /// Returns `true` if the outcome is unknown: the operation may have taken effect, or may still do
+            /// so. Retrying could apply it twice.
+            #[must_use]
+            pub fn is_unknown(&self) -> bool {
+                $crate::HasEffect::is_unknown(self)
+            }
+        }
+    )*};
+}
+
 impl HasEffect for Denial {
     fn effect(&self) -> Effect {
         match self {

@@ -3,14 +3,24 @@
 use alloc::string::{String, ToString};
 use core::fmt;
 use core::net::SocketAddr;
+use core::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
 use crate::limits::ADDRESS_BYTES;
+use crate::parse::ParseError;
 
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident($inner:ty)) => {
         number! { $(#[$doc])* $name($inner), "{}" }
+
+        impl FromStr for $name {
+            type Err = ParseError;
+
+            fn from_str(text: &str) -> Result<Self, ParseError> {
+                text.parse().map($name).map_err(|error| ParseError::new(text, stringify!($name), error))
+            }
+        }
     };
     ($(#[$doc:meta])* $name:ident($inner:ty), $format:literal) => {
         $(#[$doc])*
@@ -72,6 +82,17 @@ macro_rules! counter {
 macro_rules! token {
     ($(#[$doc:meta])* $name:ident) => {
         number! { $(#[$doc])* $name(u128), "{:032x}" }
+
+        impl FromStr for $name {
+            type Err = ParseError;
+
+            fn from_str(text: &str) -> Result<Self, ParseError> {
+                let is_complete = text.len() == 32 && !text.starts_with('+');
+                let number = u128::from_str_radix(text, 16).ok().filter(|_| is_complete);
+                let invalid = || ParseError::new(text, stringify!($name), "expected 32 hexadecimal digits");
+                number.map($name).ok_or_else(invalid)
+            }
+        }
     };
 }
 
@@ -227,6 +248,13 @@ impl Address {
     #[must_use]
     pub fn is_too_long(&self) -> bool {
         self.0.len() > ADDRESS_BYTES
+    }
+}
+impl FromStr for Address {
+    type Err = core::convert::Infallible;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Ok(Address::new(text))
     }
 }
 

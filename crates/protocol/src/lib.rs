@@ -88,6 +88,8 @@ pub mod missing_right;
 pub mod nameplate;
 pub mod oversize;
 pub mod overview;
+#[doc(hidden)]
+pub mod parse;
 mod parts;
 pub mod peer;
 pub mod question;
@@ -124,4 +126,5 @@ pub use ids::{
     ResourceId, Round, Sequence, ServerId, SessionId, SessionKey, Term,
 };
 pub use member::{Configuration, Member, MemberKind};
+pub use parse::ParseError;
 pub use time::{ClusterTime, LocalTime};

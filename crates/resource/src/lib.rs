@@ -190,11 +190,12 @@ pub use atomix_protocol::client::Consistency;
 pub use atomix_protocol::envelope::{OperationStatus, Sharing};
 #[doc(hidden)]
 pub use atomix_protocol::feature::Feature;
-#[doc(hidden)]
-pub use atomix_protocol::text;
 pub use atomix_protocol::{
-    ClusterTime, Effect, HasEffect, Index, InstanceId, LocalTime, ResourceId, Sequence, SessionId, limits,
+    ClusterTime, Effect, HasEffect, Index, InstanceId, LocalTime, ParseError, ResourceId, Sequence,
+    SessionId, limits,
 };
+#[doc(hidden)]
+pub use atomix_protocol::{effect_methods, parse, text};
 #[doc(hidden)]
 pub use atomix_session::{FAILING, QueueGauges};
 pub use atomix_session::{

@@ -81,7 +81,7 @@ impl Atomix {
             Ok(true) if !client.is_overdue() => Ok(session),
             Ok(false) => Err(match self.session_end() {
                 Some(end @ SessionEnd::ClusterReplaced) => unreachable(end.to_string()),
-                _ => NotDone::SessionEnded.into(),
+                end => NotDone::after(end).into(),
             }),
             _ => Err(unreachable(match client.guard_names() {
                 Some(guards) => format!(

@@ -32,18 +32,6 @@ pub enum BackupError {
 }
 
 impl BackupError {
-    /// Returns `true` if the operation had no effect and won't take effect later.
-    #[must_use]
-    pub fn is_not_done(&self) -> bool {
-        self.effect() == Effect::NotDone
-    }
-
-    /// Returns `true` if the operation may have taken effect, or may still do so.
-    #[must_use]
-    pub fn is_unknown(&self) -> bool {
-        self.effect() == Effect::Unknown
-    }
-
     /// Converts this error to an `Error` about `source`, which can be a backup file or a data directory.
     pub(super) fn at(self, source: &Path) -> Error {
         let problem = match self {
@@ -57,6 +45,8 @@ impl BackupError {
         Error::DataDirectory { path: source.into(), problem, reason: self.to_string() }
     }
 }
+
+atomix_resource::effect_methods!(BackupError);
 
 impl HasEffect for BackupError {
     fn effect(&self) -> Effect {

@@ -157,18 +157,6 @@ fn unreadable(
 }
 
 impl MapError {
-    /// Returns `true` if the operation definitely had no effect, which means that it is safe to retry.
-    #[must_use]
-    pub fn is_not_done(&self) -> bool {
-        self.effect() == Effect::NotDone
-    }
-
-    /// Returns `true` if the outcome is unknown: the operation may have taken effect, or may still do so.
-    #[must_use]
-    pub fn is_unknown(&self) -> bool {
-        self.effect() == Effect::Unknown
-    }
-
     /// Sets the `Effect` of a decoding error, because only the caller knows whether the call modified the
     /// map. Other errors are returned unchanged.
     pub(super) fn with_effect(self, effect: Effect) -> Self {
@@ -199,6 +187,8 @@ impl MapError {
         ResourceError::PartlyDone(Reason::interrupted(message, &step)).into()
     }
 }
+
+atomix_resource::effect_methods!(MapError);
 
 impl HasEffect for MapError {
     fn effect(&self) -> Effect {
@@ -257,21 +247,7 @@ pub enum WatchEnd {
     Unread(ResourceError),
 }
 
-impl WatchEnd {
-    /// Returns `true` if the underlying failure definitely had no effect on the cluster. This is the case for
-    /// [`WatchEnd::Lagged`], for example.
-    #[must_use]
-    pub fn is_not_done(&self) -> bool {
-        self.effect() == Effect::NotDone
-    }
-
-    /// Returns `true` if the stream closed for a reason that leaves the outcome of other calls unknown. For
-    /// example, when the session ends, calls that were in progress may or may not have taken effect.
-    #[must_use]
-    pub fn is_unknown(&self) -> bool {
-        self.effect() == Effect::Unknown
-    }
-}
+atomix_resource::effect_methods!(WatchEnd);
 
 impl HasEffect for WatchEnd {
     fn effect(&self) -> Effect {

@@ -78,19 +78,6 @@ impl From<ResourceError> for QueueError {
 }
 
 impl QueueError {
-    /// Returns `true` if the operation definitely had no effect, which means that it is safe to retry.
-    #[must_use]
-    pub fn is_not_done(&self) -> bool {
-        self.effect() == Effect::NotDone
-    }
-
-    /// Returns `true` if the operation may have taken effect or may still do so. Retrying such an operation
-    /// could apply it twice.
-    #[must_use]
-    pub fn is_unknown(&self) -> bool {
-        self.effect() == Effect::Unknown
-    }
-
     /// Adjusts an error from a multi-step call to show that earlier steps may already have taken effect.
     /// `progress` describes those steps.
     pub(super) fn after_steps(self, progress: &str) -> Self {
@@ -102,6 +89,8 @@ impl QueueError {
         ResourceError::PartlyDone(Reason::interrupted(message, &step)).into()
     }
 }
+
+atomix_resource::effect_methods!(QueueError);
 
 impl HasEffect for QueueError {
     fn effect(&self) -> Effect {

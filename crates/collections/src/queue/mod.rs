@@ -102,6 +102,7 @@
 
 mod error;
 mod handle;
+#[doc(hidden)]
 pub mod op;
 mod settings;
 mod state;

@@ -275,7 +275,7 @@ impl<T> Clone for DistributedSet<T> {
 
 /// An item that a [`SetStream`] yields, usually a change to the set. If you called
 /// [`SetStream::current_first`], an item can also be a value that was already in the set.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub enum SetChange<T> {
     /// A value that is already in the set. You only receive this variant if you called
     /// [`SetStream::current_first`] or [`SetStream::syncing`].

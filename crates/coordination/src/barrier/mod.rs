@@ -28,6 +28,7 @@ assert!(!one.is_last && other.is_last);
 "#)]
 
 mod handle;
+#[doc(hidden)]
 pub mod op;
 mod state;
 #[cfg(test)]

@@ -44,6 +44,7 @@ leadership.resign().await?;
 
 mod data;
 mod handle;
+#[doc(hidden)]
 pub mod op;
 mod state;
 #[cfg(test)]

@@ -81,19 +81,7 @@ pub enum FenceError {
     },
 }
 
-impl FenceError {
-    /// Returns `true` if the operation did not take effect and cannot take effect later.
-    #[must_use]
-    pub fn is_not_done(&self) -> bool {
-        self.effect() == Effect::NotDone
-    }
-
-    /// Returns `true` if the outcome is unknown: the operation may have taken effect, or may still do so.
-    #[must_use]
-    pub fn is_unknown(&self) -> bool {
-        self.effect() == Effect::Unknown
-    }
-}
+atomix_resource::effect_methods!(FenceError);
 
 /// The effect of a `FenceError` is always `NotDone`, because the application must reject the request whenever
 /// the fence returns an error.

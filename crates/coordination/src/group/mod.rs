@@ -54,6 +54,7 @@ assert_eq!(member.execute(&Greet { name: "ada".into() }).await?, "hello ada");
 
 mod error;
 mod handle;
+#[doc(hidden)]
 pub mod op;
 mod state;
 #[cfg(test)]

@@ -17,6 +17,7 @@ waiting.await?;
 "#)]
 
 mod handle;
+#[doc(hidden)]
 pub mod op;
 mod state;
 #[cfg(test)]

@@ -31,18 +31,6 @@ pub enum RateLimitError {
 }
 
 impl RateLimitError {
-    /// Returns `true` if the operation did not take effect and cannot take effect later.
-    #[must_use]
-    pub fn is_not_done(&self) -> bool {
-        self.effect() == Effect::NotDone
-    }
-
-    /// Returns `true` if the outcome is unknown: the operation may have taken effect, or may still do so.
-    #[must_use]
-    pub fn is_unknown(&self) -> bool {
-        self.effect() == Effect::Unknown
-    }
-
     pub(super) fn of(denied: Denied) -> Self {
         match denied {
             Denied::Refused(Refusal::QueueFull) => RateLimitError::QueueFull,
@@ -52,6 +40,8 @@ impl RateLimitError {
         }
     }
 }
+
+atomix_resource::effect_methods!(RateLimitError);
 
 impl HasEffect for RateLimitError {
     fn effect(&self) -> Effect {

@@ -54,6 +54,7 @@ mod handle;
 #[doc(hidden)]
 pub mod op;
 mod rate;
+mod rate_text;
 mod state;
 #[cfg(test)]
 mod tests;

@@ -37,6 +37,7 @@ permit.run(async { /* two downloads */ }).await?;
 "#)]
 
 mod handle;
+#[doc(hidden)]
 pub mod op;
 mod state;
 #[cfg(test)]

@@ -22,19 +22,7 @@ pub enum ShardsError {
     Resource(#[from] ResourceError),
 }
 
-impl ShardsError {
-    /// Returns `true` if the operation did not take effect and cannot take effect later.
-    #[must_use]
-    pub fn is_not_done(&self) -> bool {
-        self.effect() == Effect::NotDone
-    }
-
-    /// Returns `true` if the outcome is unknown: the operation may have taken effect, or may still do so.
-    #[must_use]
-    pub fn is_unknown(&self) -> bool {
-        self.effect() == Effect::Unknown
-    }
-}
+atomix_resource::effect_methods!(ShardsError);
 
 impl HasEffect for ShardsError {
     fn effect(&self) -> Effect {

@@ -96,6 +96,7 @@ member.run_spawned_until(stop, async |shard| {
 mod error;
 mod handle;
 mod layout;
+#[doc(hidden)]
 pub mod op;
 mod state;
 #[cfg(test)]

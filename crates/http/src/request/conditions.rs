@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-use atomix::resource::ResourceId;
 use atomix::{FencingToken, Index, Version};
 use axum::extract::FromRequestParts;
 use axum::http::header::{ETAG, IF_MATCH, IF_NONE_MATCH};
@@ -156,21 +155,19 @@ pub(crate) struct FenceHeader {
 
 impl Fence {
     pub(crate) fn parse(text: &str) -> Result<Self> {
-        let numbers =
-            text.split_once('.').and_then(|(lock, token)| lock.parse().ok().zip(token.parse().ok()));
-        let (lock, token) = numbers.ok_or_else(|| {
+        let token = text.parse().map_err(|_| {
             Problem::malformed(
                 "the fence is invalid: use the `fence` string that was returned when you acquired the \
                  lock",
             )
         })?;
-        Ok(Fence(FencingToken { lock: ResourceId(lock), token: Index(token) }))
+        Ok(Fence(token))
     }
 }
 
 impl fmt::Display for Fence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.0.lock.0, self.0.token.0)
+        self.0.fmt(f)
     }
 }
 

@@ -57,19 +57,7 @@ pub enum BusError {
     Resource(#[from] ResourceError),
 }
 
-impl BusError {
-    /// Returns `true` if the request definitely wasn't handled, which means that it is safe to retry.
-    #[must_use]
-    pub fn is_not_done(&self) -> bool {
-        self.effect() == Effect::NotDone
-    }
-
-    /// Returns `true` if the outcome is unknown: the request may have been handled, or may still be.
-    #[must_use]
-    pub fn is_unknown(&self) -> bool {
-        self.effect() == Effect::Unknown
-    }
-}
+atomix_resource::effect_methods!(BusError);
 
 impl HasEffect for BusError {
     fn effect(&self) -> Effect {

@@ -78,6 +78,7 @@
 
 mod error;
 mod handle;
+#[doc(hidden)]
 pub mod op;
 mod state;
 #[cfg(test)]

@@ -189,21 +189,7 @@ impl From<ResourceError> for MessageError {
     }
 }
 
-impl MessageError {
-    /// Returns `true` if the failed call definitely changed nothing. This is always the case, because reading
-    /// a stream has no effect on the cluster.
-    #[must_use]
-    pub fn is_not_done(&self) -> bool {
-        self.effect() == Effect::NotDone
-    }
-
-    /// Returns `true` if the failed call may have changed something. This is never the case, because reading
-    /// a stream has no effect on the cluster.
-    #[must_use]
-    pub fn is_unknown(&self) -> bool {
-        self.effect() == Effect::Unknown
-    }
-}
+atomix_resource::effect_methods!(MessageError);
 
 /// The effect is always *not done*, because reading a stream doesn't change anything.
 impl HasEffect for MessageError {

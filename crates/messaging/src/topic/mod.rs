@@ -47,6 +47,7 @@
 //! recovers its session.
 
 mod handle;
+#[doc(hidden)]
 pub mod op;
 mod state;
 #[cfg(test)]

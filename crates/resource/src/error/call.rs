@@ -89,21 +89,7 @@ impl<E> From<ResourceError> for CallError<E> {
     }
 }
 
-impl<E> CallError<E> {
-    /// Returns `true` if the operation did not take effect and cannot take effect later.
-    ///
-    /// This includes every operation that the resource rejected.
-    #[must_use]
-    pub fn is_not_done(&self) -> bool {
-        self.effect() == Effect::NotDone
-    }
-
-    /// Returns `true` if the outcome is unknown: the operation may have taken effect, or may still do so.
-    #[must_use]
-    pub fn is_unknown(&self) -> bool {
-        self.effect() == Effect::Unknown
-    }
-}
+crate::effect_methods!(CallError<E>);
 
 impl<E> HasEffect for CallError<E> {
     fn effect(&self) -> Effect {

@@ -263,12 +263,6 @@ impl ResourceError {
         }
     }
 
-    /// Returns `true` if the operation did not take effect and cannot take effect later.
-    #[must_use]
-    pub fn is_not_done(&self) -> bool {
-        self.effect() == Effect::NotDone
-    }
-
     /// Returns `true` if the operation was rejected by an ACL rule, by a limit on the number of resources or
     /// handles, or by the quota.
     ///
@@ -318,12 +312,6 @@ impl ResourceError {
         }
     }
 
-    /// Returns `true` if the outcome is unknown: the operation may have taken effect, or may still do so.
-    #[must_use]
-    pub fn is_unknown(&self) -> bool {
-        self.effect() == Effect::Unknown
-    }
-
     /// Converts another error into a `ResourceError` that has the same effect and message. Its [`Reason`]
     /// keeps a clone of the original error.
     ///
@@ -347,6 +335,8 @@ impl ResourceError {
         }
     }
 }
+
+crate::effect_methods!(ResourceError);
 
 impl HasEffect for ResourceError {
     fn effect(&self) -> Effect {
@@ -457,28 +447,7 @@ impl HasEffect for BadConfiguration {
     }
 }
 
-/// Adds `is_not_done` and `is_unknown` as inherent methods, so that callers don't have to import
-/// [`HasEffect`].
-macro_rules! effect_methods {
-    ($($error:ty),*) => {$(
-        impl $error {
-            /// Returns `true` if the operation did not take effect and cannot take effect later.
-            #[must_use]
-            pub fn is_not_done(&self) -> bool {
-                self.effect() == Effect::NotDone
-            }
-
-            /// Returns `true` if the outcome is unknown: the operation may have taken effect, or may still do
-            /// so.
-            #[must_use]
-            pub fn is_unknown(&self) -> bool {
-                self.effect() == Effect::Unknown
-            }
-        }
-    )*};
-}
-
-effect_methods!(EncodingError, FenceRefusal, Lost);
+crate::effect_methods!(EncodingError, FenceRefusal, Lost);
 
 /// Returns the name of a resource type with its indefinite article, such as "a map" or "an election".
 fn one(kind: &str) -> String {

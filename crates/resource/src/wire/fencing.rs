@@ -13,7 +13,10 @@
 
 use atomix_protocol::envelope::{self, Envelope, OpenResource, OperationStatus, Sharing};
 use atomix_protocol::feature::Feature;
-use atomix_protocol::{Index, ResourceId, codec};
+use std::fmt;
+use std::str::FromStr;
+
+use atomix_protocol::{Index, ParseError, ResourceId, codec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -31,6 +34,24 @@ pub struct FencingToken {
     /// The index of the log entry in which the lock was acquired. It is greater than the token of every
     /// previous holder.
     pub token: Index,
+}
+
+/// Formats the lock's ID and the token as in `12.345`, which is also the form of the HTTP API's fences.
+impl fmt::Display for FencingToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.lock, self.token)
+    }
+}
+
+impl FromStr for FencingToken {
+    type Err = ParseError;
+
+    fn from_str(text: &str) -> Result<Self, ParseError> {
+        let numbers =
+            text.split_once('.').and_then(|(lock, token)| lock.parse().ok().zip(token.parse().ok()));
+        let invalid = || ParseError::new(text, "fencing token", "expected two numbers, as in 12.345");
+        numbers.map(|(lock, token)| FencingToken { lock, token }).ok_or_else(invalid)
+    }
 }
 
 /// The reason why the servers rejected a fenced operation. A rejected operation changes nothing.

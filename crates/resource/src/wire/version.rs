@@ -1,8 +1,9 @@
 //! The versions of entries and values, which are used for compare-and-swap.
 
 use std::fmt;
+use std::str::FromStr;
 
-use atomix_protocol::Index;
+use atomix_protocol::{Index, ParseError};
 use serde::{Deserialize, Serialize};
 
 /// The version of an entry or value, which is the entry number of the write that set it.
@@ -35,8 +36,17 @@ impl fmt::Display for Version {
     }
 }
 
+impl FromStr for Version {
+    type Err = ParseError;
+
+    fn from_str(text: &str) -> Result<Self, ParseError> {
+        let number = text.parse().map_err(|error| ParseError::new(text, "version", error))?;
+        Ok(Version(Index(number)))
+    }
+}
+
 /// A value together with its [`Version`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Versioned<V> {
     /// The stored value.
     pub value: V,

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use thiserror::Error;
 
 use crate::client::recovery::BlockingGuards;
+use crate::client::session::SessionEnd;
 
 /// The result of a command that was applied, or of a query that was answered.
 ///
@@ -105,6 +106,22 @@ pub enum NotDone {
         "the cluster's state has reached its quota `max-state-bytes` or `max-state-memory`: remove data, or have an operator raise the quota"
     )]
     OverQuota,
+    /// The tokio runtime on which the client connected has shut down. See [`SessionEnd::RuntimeShutDown`].
+    #[error("{}", SessionEnd::RuntimeShutDown)]
+    RuntimeShutDown,
+}
+
+impl NotDone {
+    /// Returns the reason for rejecting a call after its session ended with `end`, if no new session follows.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn after(end: Option<SessionEnd>) -> Self {
+        if end == Some(SessionEnd::RuntimeShutDown) {
+            NotDone::RuntimeShutDown
+        } else {
+            NotDone::SessionEnded
+        }
+    }
 }
 
 impl HasEffect for SessionError {

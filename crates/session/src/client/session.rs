@@ -296,6 +296,13 @@ pub enum SessionEnd {
          or shard that an operator had revoked"
     )]
     RevocationIgnored,
+    /// The tokio runtime on which the client connected has shut down, which stopped the client's background
+    /// tasks. This happens if several `#[tokio::test]` functions share one client, for example.
+    #[error(
+        "the client has outlived the tokio runtime on which it connected; keep that runtime running, or \
+         connect again on the current one"
+    )]
+    RuntimeShutDown,
 }
 
 impl SessionEnd {
@@ -310,6 +317,7 @@ impl SessionEnd {
             | SessionEnd::Denied
             | SessionEnd::EndedByOperator
             | SessionEnd::RevocationIgnored
+            | SessionEnd::RuntimeShutDown
             | SessionEnd::ClusterReplaced => SessionState::Expired,
         }
     }

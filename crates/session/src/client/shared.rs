@@ -62,6 +62,8 @@ struct Inner {
     /// The number of the most recently registered sink.
     last_sink: u64,
     driver_stopped: bool,
+    /// Whether the driver stopped because its runtime shut down while the session was open.
+    has_lost_runtime: bool,
     /// The most recent reason why the client couldn't use a server.
     last_failure: String,
 }
@@ -123,6 +125,7 @@ impl SharedCore {
             sinks: Sinks::new(),
             last_sink: 0,
             driver_stopped: false,
+            has_lost_runtime: false,
             last_failure: Self::NO_FAILURE.into(),
         };
         Arc::new(SharedCore {
@@ -289,6 +292,12 @@ impl SharedCore {
         self.lock().core.close_at_once(now);
     }
 
+    /// Records that the driver's runtime is shutting down, unless the session has already ended.
+    pub fn note_runtime_shutdown(&self) {
+        let mut inner = self.lock();
+        inner.has_lost_runtime = !inner.core.state().is_final();
+    }
+
     /// Records that the driver has stopped. Pending commands fail as *unknown*, and no more events are
     /// delivered.
     pub fn abandon(&self) {
@@ -347,8 +356,13 @@ impl SharedCore {
         let now = self.clock.now();
         let (completer, completion) = Completion::new();
         let mut inner = self.lock();
-        let begun =
-            if inner.driver_stopped { Err(NotDone::SessionEnded) } else { begin(&mut inner, now, completer) };
+        let begun = if inner.has_lost_runtime {
+            Err(NotDone::RuntimeShutDown)
+        } else if inner.driver_stopped {
+            Err(NotDone::SessionEnded)
+        } else {
+            begin(&mut inner, now, completer)
+        };
         drop(inner);
         if let Err(reason) = begun {
             return Completion::ready(Err(SessionError::NotDone(reason)));
@@ -484,6 +498,9 @@ impl Session for CoreSession {
     }
 
     fn end(&self) -> Option<SessionEnd> {
+        if self.shared.lock().has_lost_runtime {
+            return Some(SessionEnd::RuntimeShutDown);
+        }
         // Use a separate statement to release the lock, because `self.state()` takes it again.
         let end = self.shared.with(|core| core.end());
         end.or_else(|| self.state().is_final().then_some(SessionEnd::Expired))

@@ -18,6 +18,7 @@ assert!(orders.next_id().await? < orders.next_id().await?);
 "#)]
 
 mod handle;
+#[doc(hidden)]
 pub mod op;
 mod state;
 #[cfg(test)]

@@ -15,6 +15,7 @@ assert_eq!(visits.get().await?, 10);
 "#)]
 
 mod handle;
+#[doc(hidden)]
 pub mod op;
 mod state;
 #[cfg(test)]

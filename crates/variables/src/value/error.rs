@@ -30,19 +30,7 @@ pub enum ValueError {
     Resource(#[from] ResourceError),
 }
 
-impl ValueError {
-    /// Returns `true` if the operation definitely had no effect, which means that it is safe to retry.
-    #[must_use]
-    pub fn is_not_done(&self) -> bool {
-        self.effect() == Effect::NotDone
-    }
-
-    /// Returns `true` if the outcome is unknown: the operation may have taken effect, or may still do so.
-    #[must_use]
-    pub fn is_unknown(&self) -> bool {
-        self.effect() == Effect::Unknown
-    }
-}
+atomix_resource::effect_methods!(ValueError);
 
 impl HasEffect for ValueError {
     fn effect(&self) -> Effect {

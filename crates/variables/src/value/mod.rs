@@ -42,6 +42,7 @@ assert_eq!(leader.get().await?, None);
 
 mod error;
 mod handle;
+#[doc(hidden)]
 pub mod op;
 mod state;
 #[cfg(test)]

@@ -33,7 +33,7 @@ const GENERATOR: &str = "macros/src/generate.rs";
 const EXEMPT: &[(&str, &str)] = &[
     (
         "only reads or sets a field, and calls neither the cluster nor the program",
-        "*::path DistributedShelf::operations *::valid_for *::loss *::is_not_done *::is_unknown Unreadable::* LockGuard::token Leadership::epoch Taken::attempts \
+        "*::path DistributedShelf::operations *::valid_for *::loss Unreadable::* LockGuard::token Leadership::epoch Taken::attempts \
          Taken::returned GroupMember::id GroupMember::status Request::message MapView::len MapView::is_empty Atomix::states \
          *::end MapView::mark_unchanged Request::is_abandoned StreamItem::value Atomix::retries Atomix::session_end \
          TakenTask::attempt TakenTask::span Attempt::id Attempt::number Attempt::is_last Attempt::key Attempt::tick Attempt::is_stopping \

@@ -15,6 +15,7 @@ mod locks;
 mod maps;
 mod queues;
 mod reads;
+mod service_types;
 mod streams;
 mod tasks;
 mod transactions;

@@ -13,7 +13,7 @@ use crate::map::table::op::{Entry, MapEvent};
 
 /// An item that a [`MapStream`](crate::MapStream) yields, usually a change to the map. If you called
 /// [`current_first`](crate::MapStream::current_first), an item can also be an entry that already existed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub enum MapChange<K, V> {
     /// An entry that already exists, for a key that the stream hasn't reported yet. You only receive this
     /// variant if you called [`current_first`](crate::MapStream::current_first) or

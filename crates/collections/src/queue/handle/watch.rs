@@ -16,7 +16,7 @@ use crate::queue::op::{QueueEvent, Unwatch, Watch};
 use crate::queue::state::Queue;
 
 /// A change to a queue, as reported by a [`QueueStream`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub enum QueueChange<T> {
     /// An item was added to the queue.
     Added(T),

@@ -26,7 +26,7 @@ use super::state::RateLimiter;
 const GRACE: Duration = Duration::from_secs(1);
 
 /// Whether a rate limiter permitted a call, and what that leaves for further calls.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 #[must_use = "the call may have been rejected, so you must check `is_permitted()`"]
 pub struct Decision {
     is_permitted: bool,

@@ -15,7 +15,6 @@ mod events;
 mod queue;
 mod resubscribing;
 
-use atomix_protocol::{Effect, HasEffect};
 #[doc(no_inline)]
 pub use futures_core::Stream;
 use thiserror::Error;
@@ -43,19 +42,7 @@ pub enum StreamEnd {
     Interrupted,
 }
 
-impl StreamEnd {
-    /// Returns `true` if the call changed nothing, which is always the case when reading from a stream.
-    #[must_use]
-    pub fn is_not_done(&self) -> bool {
-        self.effect() == Effect::NotDone
-    }
-
-    /// Returns `true` if the call's outcome is unknown, which is never the case when reading from a stream.
-    #[must_use]
-    pub fn is_unknown(&self) -> bool {
-        self.effect() == Effect::Unknown
-    }
-}
+crate::effect_methods!(StreamEnd);
 
 impl From<ResourceError> for StreamEnd {
     fn from(error: ResourceError) -> Self {

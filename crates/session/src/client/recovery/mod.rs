@@ -348,7 +348,7 @@ impl RecoveringSession {
             // guards now, so that this caller's error message already lists them.
             self.guards.set_blocking_recovery(true);
         }
-        if goes_on && !is_held_up { NotDone::Recovering } else { NotDone::SessionEnded }
+        if goes_on && !is_held_up { NotDone::Recovering } else { NotDone::after(self.current().end()) }
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {

@@ -6,6 +6,7 @@
 
 #[cfg(feature = "cron")]
 mod cron;
+mod parsing;
 mod plan;
 #[cfg(feature = "cron")]
 mod steps;
@@ -81,7 +82,7 @@ pub enum Missed {
 }
 
 /// A queue's record of one of its schedules.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 pub struct ScheduleInfo {
     /// The name under which clients run the schedule.

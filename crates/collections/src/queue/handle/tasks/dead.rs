@@ -13,11 +13,12 @@ use crate::queue::state::Queue;
 /// A task that used up its attempts or failed permanently, as returned by [`DistributedTaskQueue::dead`].
 ///
 /// To see a dead task's errors as well, get its [`TaskInfo`](super::TaskInfo).
-#[derive(Debug)]
+#[derive(Debug, Serialize)]
 pub struct DeadTask<T> {
     /// The task's ID, which you can use to revive or discard it.
     pub id: Index,
     /// The task's value, or an error if the value can't be decoded as a `T`.
+    #[serde(serialize_with = "super::listing::serialize_task", bound = "T: Serialize")]
     pub task: Result<T, QueueError>,
     /// The number of attempts that the task used.
     pub attempts: u32,

@@ -5,8 +5,8 @@ use std::fmt;
 use std::time::Duration;
 
 use atomix_resource::{Consistency, Index};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Serialize, Serializer};
 
 use super::{DistributedTaskQueue, status};
 use crate::queue::error::QueueError;
@@ -18,7 +18,7 @@ use crate::queue::op::{
 };
 
 /// A task in a queue, along with its current state, options and recent errors.
-#[derive(Debug)]
+#[derive(Debug, Serialize)]
 #[non_exhaustive]
 pub struct TaskInfo<T> {
     /// The task's ID. Tasks that were submitted later have higher IDs.
@@ -26,6 +26,7 @@ pub struct TaskInfo<T> {
     /// Whether the task is waiting, in progress or dead.
     pub state: TaskState,
     /// The task's value, or an error if the value can't be decoded as a `T`.
+    #[serde(serialize_with = "serialize_task", bound = "T: Serialize")]
     pub task: Result<T, QueueError>,
     /// The time since the task was submitted.
     ///
@@ -59,8 +60,17 @@ pub struct TaskInfo<T> {
     pub headers: BTreeMap<String, String>,
 }
 
+/// Serializes a task as a `Result` whose error is the message, so that one unreadable task doesn't fail a
+/// whole list.
+pub(super) fn serialize_task<T: Serialize, S: Serializer>(
+    task: &Result<T, QueueError>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    task.as_ref().map_err(QueueError::to_string).serialize(serializer)
+}
+
 /// A record of why an attempt didn't complete its task. Its `Display` output is the `text` field.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct AttemptError {
     /// The number of the attempt, starting at 1.
