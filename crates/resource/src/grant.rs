@@ -16,6 +16,8 @@
 //! already granted the request, the grant is released.
 
 pub use crate::client::grant::hold::{Hold, Loss, Lost, WeakHold};
+#[doc(hidden)]
+pub use crate::client::grant::owners::Owners;
 pub use crate::client::grant::pending::{Pending, Queued};
 pub use crate::client::grant::requests::{Denied, Granting, Requests};
 #[doc(hidden)]

@@ -14,6 +14,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use atomix_client::{Client, ClientOptions};
+use atomix_resource::grant::Owners;
 use atomix_session::ClientState;
 use atomix_transport::Transport;
 use tokio::sync::{Notify, OnceCell, watch};
@@ -43,9 +44,18 @@ use crate::guests::GuestRoutes;
 /// The session is closed in the background once you drop all clones of the client and all of its handles. You
 /// should still call [`Atomix::close`] before your application exits. Otherwise, other clients may have to
 /// wait for the session timeout before they can acquire this client's locks.
-#[derive(Clone)]
 pub struct Atomix {
     inner: Arc<Inner>,
+    /// The guards under which this client was cloned.
+    owners: Owners,
+}
+
+/// A clone that you make inside a guard's `run` belongs to that guard, and so do the handles that a spawned
+/// task opens through it. Their writes are rejected once the guard is lost.
+impl Clone for Atomix {
+    fn clone(&self) -> Self {
+        Atomix { inner: self.inner.clone(), owners: self.owners.for_clone() }
+    }
 }
 
 struct Inner {
@@ -73,6 +83,7 @@ impl Atomix {
         let client = OnceCell::new();
         Atomix {
             inner: Arc::new(Inner { options, transport, routes, first_connection, closing, client, states }),
+            owners: Owners::default(),
         }
     }
 

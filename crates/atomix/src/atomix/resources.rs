@@ -1,5 +1,6 @@
 //! Methods that open, list and delete resources of any type.
 
+use std::future::poll_fn;
 use std::sync::Arc;
 
 use atomix_resource::management::{
@@ -84,7 +85,8 @@ impl Atomix {
             let present = session.client().map(|client| client.current());
             // Box this large future. Otherwise, the caller's future would reserve space for it long after the
             // resource was opened.
-            let opened = Box::pin(open(&session)).await;
+            let mut opening = Box::pin(open(&session));
+            let opened = poll_fn(|cx| self.owners.opening(|| opening.as_mut().poll(cx))).await;
             let has_ended = present.is_some_and(|present| present.state().is_final());
             if opened.is_ok() || !has_ended || begun.elapsed() >= self.inner.options.connect_timeout {
                 return Ok(opened?);
@@ -159,7 +161,7 @@ impl Atomix {
     /// Fails with [`ResourceError::InUse`] if the resource has a holder, such as a lock that is currently
     /// held. Also fails if the path is malformed or the cluster can't be reached.
     pub async fn delete(&self, path: &str) -> Result<bool, Error> {
-        Ok(delete(&self.session().await?, path, false).await? == Deleted::Gone)
+        Ok(self.delete_with(path, false).await? == Deleted::Gone)
     }
 
     /// Deletes the resource at `path` even if it is in use. Any locks or permits that clients hold on the
@@ -174,7 +176,13 @@ impl Atomix {
     /// # Errors
     /// Fails if the path is malformed or the cluster can't be reached.
     pub async fn delete_forced(&self, path: &str) -> Result<Deleted, Error> {
-        Ok(delete(&self.session().await?, path, true).await?)
+        self.delete_with(path, true).await
+    }
+
+    async fn delete_with(&self, path: &str, force: bool) -> Result<Deleted, Error> {
+        let session = self.session().await?;
+        self.owners.check()?;
+        Ok(delete(&session, path, force).await?)
     }
 
     /// Resumes a [stopped](ResourceError::Stopped) resource after you have fixed its code.

@@ -208,6 +208,20 @@ assert!(matches!(guard.loss(), Some(Loss::SessionEnded(_))));
             /// work already sent can also arrive after the loss. You should therefore send the fencing token
             /// with each request and have the receiver check it. The fencing token is `token()` for a lock
             /// and `epoch()` for a leadership.
+            ///
+            /// # Spawned tasks
+            /// A loss doesn't cancel the tasks that `work` spawned. Instead, a handle that `work` clones
+            /// *belongs* to this guard, and so do its clones. Once the guard is lost, their writes fail as
+            /// not done, even after the client has recovered. If you release the guard normally, they keep
+            /// working.
+            ///
+            /// This applies to every handle that has `within`, including the copy that an option such as
+            /// `with_ttl` returns. If `work` clones the client, it also applies to the handles that a spawned
+            /// task opens through that clone. It doesn't apply to handles that `work` itself opens, that you
+            /// cloned earlier, or that you share through an `Arc`. A fenced write is checked by the servers
+            /// instead.
+            ///
+            /// # Examples
             #[doc = example!(r#"
 let guard = lock.lock().await?;
 assert_eq!(guard.run(async { 6 * 7 }).await, Ok(42));

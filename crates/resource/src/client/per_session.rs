@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use atomix_session::{Renewing, Session};
 
+use super::grant::owners::Owners;
 use super::handle::Handle;
 use super::instance::OpenInstance;
 use super::retry::Backoff;
@@ -27,7 +28,7 @@ impl<T> PerSession<T> {
         if let Some((_, attached)) = attached.as_ref().filter(|(at, _)| Arc::ptr_eq(at, &instance)) {
             return attached.clone();
         }
-        let new = Arc::new(attach());
+        let new = Arc::new(Owners::sharing(attach));
         let last = attached.replace((instance, new.clone()));
         drop(attached);
         // Drop the old state outside the lock, because its destructor may call into its session.

@@ -27,6 +27,9 @@ pub enum Flag {
     /// All servers must agree on what is allowed, so you must never add this flag to a released operation or
     /// remove it from one.
     in_transactions,
+    /// This command of a built-in resource type isn't allowed in transactions, but a transaction can make the
+    /// same change with other commands. Only clients use this flag, to detect a forgotten `within`.
+    has_within,
 }
 
 /// For each [`Flag`], the numbers of the operations that have it.
@@ -39,6 +42,7 @@ pub struct Flagged {
     pub repeatable: &'static [u16],
     pub checks_first: &'static [u16],
     pub in_transactions: &'static [u16],
+    pub has_within: &'static [u16],
 }
 
 impl Flagged {
@@ -50,6 +54,7 @@ impl Flagged {
         repeatable: &[],
         checks_first: &[],
         in_transactions: &[],
+        has_within: &[],
     };
 }
 

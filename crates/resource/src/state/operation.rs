@@ -421,7 +421,7 @@ macro_rules! operations {
                     $(($query_number, &[$($($crate::operation::Flag::$query_flag),*)?]),)*
                 ]
                 [$($((<$fenced as $crate::Operation>::NUMBER, $fenced_number),)*)?]
-                for_readers frees without_data repeatable checks_first in_transactions
+                for_readers frees without_data repeatable checks_first in_transactions has_within
             };
 
             const CLOSE: Option<u16> = [$(Some($close_number),)? None][0];

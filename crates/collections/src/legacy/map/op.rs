@@ -28,17 +28,17 @@ operations! {
         1: Put(key: Bytes, value: Bytes) -> Result<Option<Entry>, MapRefusal> [in_transactions],
         /// Stores `value` under `key` only if the key doesn't exist yet. If the key exists, returns its entry
         /// and leaves the map unchanged.
-        2: PutIfAbsent(key: Bytes, value: Bytes) -> Result<Option<Entry>, MapRefusal>,
+        2: PutIfAbsent(key: Bytes, value: Bytes) -> Result<Option<Entry>, MapRefusal> [has_within],
         /// Stores `value` under `key` only if the key already exists, and returns the previous entry. If the
         /// key doesn't exist, returns `None` and leaves the map unchanged.
-        3: Replace(key: Bytes, value: Bytes) -> Option<Entry>,
+        3: Replace(key: Bytes, value: Bytes) -> Option<Entry> [has_within],
         /// Stores `value` under `key` if the entry has the given `version`. Returns whether the value was
         /// stored.
-        4: ReplaceIf(key: Bytes, version: Index, value: Bytes) -> bool,
+        4: ReplaceIf(key: Bytes, version: Index, value: Bytes) -> bool [has_within],
         /// Removes `key` and returns its entry, if it had one.
         5: Remove(key: Bytes) -> Option<Entry> [frees, in_transactions],
         /// Removes `key` if its entry has the given `version`. Returns whether the key was removed.
-        6: RemoveIf(key: Bytes, version: Index) -> bool [frees],
+        6: RemoveIf(key: Bytes, version: Index) -> bool [frees, has_within],
         7: Clear -> () [frees, in_transactions],
         /// Subscribes the caller to future changes in `scope`, which it receives as [`MapEvent`]s. If the
         /// scope is a single key, returns that key's current entry.

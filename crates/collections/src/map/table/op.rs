@@ -34,7 +34,7 @@ operations! {
         /// Removes all entries.
         2: Clear() -> () [frees, in_transactions],
         /// Removes one page of entries from the start of a range, and returns the removed entries.
-        3: RemoveRange(span: Span) -> Page [frees],
+        3: RemoveRange(span: Span) -> Page [frees, has_within],
         /// Subscribes the caller to future changes in `scope`. If the scope is a single key, returns that
         /// key's current entry.
         4: Watch(scope: Scope) -> Result<Option<Entry>, MapRefusal> [for_readers],
@@ -55,7 +55,7 @@ operations! {
         /// the same resource instance.
         18: EndReservation(reservation: Sequence) -> () [frees],
         /// Stores a value like an unconditional [`Write`], but doesn't return the previous entry.
-        22: Set(key: Bytes, value: Bytes, keep_ms: Option<u64>) -> Result<(), MapRefusal>,
+        22: Set(key: Bytes, value: Bytes, keep_ms: Option<u64>) -> Result<(), MapRefusal> [has_within],
     }
     queries {
         /// Returns the entry for a key, if it exists.

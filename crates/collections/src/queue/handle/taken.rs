@@ -155,7 +155,7 @@ impl<T> Taken<T> {
     /// Runs `work` for as long as this client's session holds the item, and returns its output.
     ///
     /// If the session ends or may have ended, `work` is dropped, because the queue will deliver the item to
-    /// another client.
+    /// another client. From then on, writes through the handles that `work` cloned are rejected.
     ///
     /// # Errors
     /// Returns [`Lost`] if this client lost the item before `work` finished.

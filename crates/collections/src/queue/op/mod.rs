@@ -25,9 +25,9 @@ operations! {
     pub struct QueueOperations;
     commands {
         /// Adds an item to the back of the queue.
-        1: Push(value: Bytes) -> Result<(), Full>,
+        1: Push(value: Bytes) -> Result<(), Full> [has_within],
         /// Adds an item to the back of the queue and waits for its outcome.
-        2: Submit(value: Bytes) -> Verdict<Given>,
+        2: Submit(value: Bytes) -> Verdict<Given> [has_within],
         /// Removes the first available item and returns it.
         3: Pop() -> Option<Bytes> [frees, in_transactions],
         /// Delivers the first available item to the caller, waiting for one if `wait` allows it.
@@ -126,7 +126,7 @@ operations! {
         45: ImportOnce(records: Vec<(Origin, QueueRecord)>) -> Result<(), Rejected>,
         /// Adds one task, as [`Add`] does, and keeps its outcome for [`Track`]. If the task's key is in use,
         /// the queue keeps the outcome of the existing task instead.
-        47: AddTracked(task: NewTask, extras: Extras) -> Result<Submitted, Rejected>,
+        47: AddTracked(task: NewTask, extras: Extras) -> Result<Submitted, Rejected> [has_within],
         /// Removes a task that is waiting or in progress. Returns whether there was one.
         ///
         /// A task in progress loses its lease immediately, but remains in the queue until its worker sends

@@ -143,12 +143,20 @@ impl Shard {
     /// You should use this method in any task that your handler spawns, so that the task stops when the
     /// handler does. The member doesn't release the shard until this call has dropped `work`.
     ///
+    /// A handle that `work` or your handler clones belongs to this guard, so its writes are rejected once the
+    /// shard is [lost](Shard::loss).
+    ///
     /// # Errors
     /// Returns [`Lost`] if the guard becomes invalid, even if that happens during the last poll of `work`. If
     /// the guard was already invalid before the call, `work` is never polled.
     pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
         let _kept = self.keep();
-        run_while_valid(|| !self.valid_for().is_zero(), self.lost(), work).await
+        run_while_valid(|| !self.valid_for().is_zero(), self.lost(), self.owning(work)).await
+    }
+
+    /// Makes the handles that `work` clones belong to this guard.
+    pub(super) fn owning<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+        self.0.grant.owning(work)
     }
 
     /// Returns a value that prevents the shard's release for as long as the value exists. We need this

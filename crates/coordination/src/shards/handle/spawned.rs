@@ -72,7 +72,7 @@ shards.member("web-1", &()).release("1.4.0").run_spawned_until(stop, async |shar
                 let guard = shard.clone();
                 let _kept = guard.keep();
                 let call = async move { handler(shard).await };
-                if drops_handlers { guard.run(call).await? } else { call.await }
+                if drops_handlers { guard.run(call).await? } else { guard.owning(call).await }
             })
         };
         self.run_until(stop, spawning).await

@@ -165,7 +165,7 @@ impl Tenure {
                 held.end_guards();
                 pending::<()>().await;
             };
-            return unless(end_guards, call).await;
+            return unless(end_guards, guard.owning(call)).await;
         };
         let session = held.hold.session();
         let overdue = async {

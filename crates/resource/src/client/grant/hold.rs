@@ -8,11 +8,12 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use atomix_protocol::{ClusterId, Index, Sequence};
-use atomix_session::{Guard, Session, SessionEnd, SessionState};
+use atomix_session::{Guard, GuardOrigin, Session, SessionEnd, SessionState};
 use futures_lite::future::or;
 use thiserror::Error;
 use tokio::sync::watch;
 
+use super::owners::{Owner, Owning};
 use super::requests::AnyRequests;
 use super::revocations::Revocable;
 use super::running::run_while_valid;
@@ -59,6 +60,8 @@ struct Grant {
     /// Blocks session recovery while the application has this hold (S14). If the client opened a new session,
     /// the application could carry on as if it still held the grant.
     guard: Mutex<Option<Guard>>,
+    /// Tells the handles that were cloned under this grant what became of it.
+    owner: Arc<Owner>,
 }
 
 /// The error returned when the lock or other grant that some work relied on was lost.
@@ -105,7 +108,8 @@ impl Hold {
         revocable: Option<Revocable>,
         location: &'static Location<'static>,
     ) -> Self {
-        let grant = Grant {
+        let origin = GuardOrigin::new(requests.path().into(), location);
+        let grant = |grant: &Weak<Grant>| Grant {
             revoked: revocable.as_ref().map_or_else(|| requests.revoked(), |own| own.revoked.clone()),
             _revocable: revocable,
             guard: Mutex::new(requests.guard(location)),
@@ -114,8 +118,9 @@ impl Hold {
             index,
             over: AtomicBool::new(false),
             is_given_back: AtomicBool::new(false),
+            owner: Owner::new(WeakHold(grant.clone()), origin),
         };
-        Hold { grant: Arc::new(grant), held: true }
+        Hold { grant: Arc::new_cyclic(grant), held: true }
     }
 
     /// Returns the index of the log entry that issued the grant. Newer grants have higher indexes.
@@ -136,6 +141,7 @@ impl Hold {
     ///
     /// Call this method when another command has already ended the grant, for example by completing a task.
     pub fn ended(mut self) {
+        self.grant.tell_owner();
         self.held = false;
     }
 
@@ -184,10 +190,13 @@ impl Hold {
     /// This method checks the grant before each poll of `work`, and drops `work` instead of polling it if the
     /// grant is lost. It can't interrupt a poll that is already running.
     ///
+    /// A handle that `work` clones belongs to the grant, so its writes are rejected once the grant is lost.
+    ///
     /// # Errors
     /// Returns [`Lost`] if the grant is lost. This includes a grant that was lost before the call, or during
     /// the poll in which `work` completed.
     pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
+        let work = Owning::new(Some(self.grant.owner.clone()), work);
         run_while_valid(|| !self.valid_for().is_zero(), self.downgrade().wait_for_loss(), work).await
     }
 
@@ -212,6 +221,14 @@ impl Hold {
 
 impl Grant {
     fn valid_for(&self) -> Duration {
+        let left = self.time_left();
+        if left.is_zero() {
+            self.lose();
+        }
+        left
+    }
+
+    fn time_left(&self) -> Duration {
         if self.over.load(Ordering::Acquire) {
             return Duration::ZERO;
         }
@@ -219,11 +236,7 @@ impl Grant {
         let void = self.is_revoked() || session.state().is_final();
         // Read the deadline before the clock, so that any delay between the two reads shortens the result.
         let valid_until = session.valid_until();
-        let left = if void { Duration::ZERO } else { valid_until.since(session.now()) };
-        if left.is_zero() {
-            self.lose();
-        }
-        left
+        if void { Duration::ZERO } else { valid_until.since(session.now()) }
     }
 
     fn is_revoked(&self) -> bool {
@@ -259,8 +272,13 @@ impl Grant {
         }
     }
 
+    fn tell_owner(&self) {
+        self.owner.end(|| self.time_left().is_zero().then(|| self.cause_of_loss()));
+    }
+
     /// Ends the grant because the application gives it up.
     fn end(&self) {
+        self.tell_owner();
         if is_metered(&**self.requests.session()) {
             // Count a loss that the application never checked for.
             self.valid_for();
@@ -318,7 +336,14 @@ impl WeakHold {
     /// Returns [`Lost`] if the grant is lost or the hold was dropped.
     #[doc(hidden)]
     pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
-        run_while_valid(|| self.is_valid(), self.clone().wait_for_loss(), work).await
+        run_while_valid(|| self.is_valid(), self.clone().wait_for_loss(), self.owning(work)).await
+    }
+
+    /// Makes the handles that `work` clones belong to the grant, without canceling `work` if the grant is
+    /// lost.
+    #[doc(hidden)]
+    pub fn owning<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+        Owning::new(self.0.upgrade().map(|grant| grant.owner.clone()), work)
     }
 
     /// Waits until the grant is lost, like [`Hold::lost`].
@@ -359,6 +384,10 @@ impl WeakHold {
 
     fn is_valid(&self) -> bool {
         self.0.upgrade().is_some_and(|grant| !grant.valid_for().is_zero())
+    }
+
+    pub(super) fn loss(&self) -> Option<Loss> {
+        self.lost().map(|grant| grant.cause_of_loss())
     }
 
     fn lost(&self) -> Option<Arc<Grant>> {

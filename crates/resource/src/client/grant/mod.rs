@@ -5,6 +5,7 @@
 //! the request has to wait.
 
 pub(crate) mod hold;
+pub(crate) mod owners;
 pub(crate) mod pending;
 mod request;
 pub(crate) mod requests;

@@ -499,6 +499,7 @@ pub(super) trait AnyRequests: Send + Sync {
     /// See [`Handle::hold_back_recovery_from`].
     fn guard(&self, location: &'static Location<'static>) -> Option<Guard>;
     fn resource(&self) -> ResourceId;
+    fn path(&self) -> &str;
     /// Returns a receiver that tracks revocations. All grants that were issued at or before the entry number
     /// in the receiver are revoked.
     fn revoked(&self) -> watch::Receiver<Index>;
@@ -530,6 +531,10 @@ impl<S: Granting> AnyRequests for InSession<S> {
 
     fn resource(&self) -> ResourceId {
         self.handle.resource()
+    }
+
+    fn path(&self) -> &str {
+        self.handle.path()
     }
 
     fn revoked(&self) -> watch::Receiver<Index> {

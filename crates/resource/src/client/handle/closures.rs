@@ -4,6 +4,7 @@
 //! write.
 
 use super::{Handle, ResourceHandle};
+use crate::client::grant::owners::Owners;
 use crate::client::instance::InstanceRef;
 use crate::client::own_writes::{Enclosing, Moment, SeenRead};
 use crate::client::reservations::exchange::Route;
@@ -19,23 +20,26 @@ impl<R: Resource> Handle<R> {
     /// Wraps a newly opened handle in the typed handle `H`.
     ///
     /// Even if this is called inside the closure of a transaction or update, neither the handle nor any
-    /// clones that `H` makes during construction are associated with that closure.
+    /// clones that `H` makes during construction are associated with that closure. The same goes for
+    /// a guard under which it is called.
     #[doc(hidden)]
     pub fn wrap<H: ResourceHandle<State = R>>(mut self) -> H {
         self.untyped.enclosing = Enclosing::default();
-        Enclosing::default().run(|| H::from_handle(self))
+        Enclosing::default().run(|| Owners::default().opening(|| H::from_handle(self)))
     }
 
     /// Returns where this handle sends its commands, or `None` if an update must not share its write with
     /// other callers.
     ///
     /// A write can't be shared if it belongs to one caller, because it has an idempotency key, is fenced by
-    /// this handle itself, or counts as a write by an enclosing closure. The same applies if the handle
-    /// declines or delays its writes.
+    /// this handle itself, counts as a write by an enclosing closure, or may outlive a guard that the handle
+    /// belongs to. The same applies if the handle declines or delays its writes.
     pub(crate) fn route_of_shared_writes(&self) -> Option<Route> {
         let instance = self.open_instance();
-        let is_personal =
-            self.is_keyed() || self.fence().is_some() || self.enclosing().logs().next().is_some();
+        let is_personal = self.is_keyed()
+            || self.fence().is_some()
+            || self.enclosing().logs().next().is_some()
+            || self.owners().may_be_outlived();
         let is_usable =
             !self.has_foreign_guard() && instance.absence.is_none() && instance.deferred.is_none();
         let is_recovering = matches!(self.untyped.instance_ref, InstanceRef::Recovering(_));

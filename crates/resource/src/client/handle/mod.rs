@@ -6,6 +6,7 @@
 //! reply, but doesn't cancel the command.
 
 mod closures;
+mod escapes;
 mod sending;
 mod untyped;
 
@@ -28,6 +29,7 @@ use super::call::Call;
 use super::instance::{CheckFuture, InstanceRef, OpenInstance};
 use super::opening::{KIND_SUPPORT_TIMEOUT, Opening};
 use crate::client::fencing::{Fencing, is_foreign};
+use crate::client::grant::owners::Owners;
 use crate::client::idempotency::{Keyable, KeyedRequest};
 use crate::encoding::Encoder;
 use crate::error::ResourceError;
@@ -173,6 +175,7 @@ impl<R: Resource> Handle<R> {
         handle_of: fn(&T) -> &Self,
         create: impl FnOnce() -> Arc<T>,
     ) -> Arc<T> {
+        let create = || Owners::sharing(create);
         match self.session().locals().filter(|_| self.untyped.sharing == Sharing::Shared) {
             Some(locals) => {
                 let is_same = |value: &T| {
@@ -291,9 +294,8 @@ impl<R: Resource> Handle<R> {
     /// Returns the error to report when the session ended before a call could take effect.
     #[must_use]
     pub fn session_ended(&self) -> ResourceError {
-        ResourceError::NotDone(
-            self.untyped.client.as_ref().map_or(NotDone::SessionEnded, |client| client.refusal()),
-        )
+        let ended = || NotDone::after(self.session().end());
+        ResourceError::NotDone(self.untyped.client.as_ref().map_or_else(ended, |client| client.refusal()))
     }
 
     /// Submits a command immediately, and returns a future for its reply.
@@ -483,7 +485,9 @@ impl<R: Resource> Keyable for Handle<R> {
 
 impl<R> Clone for Handle<R> {
     fn clone(&self) -> Self {
-        Handle::new(self.untyped.clone())
+        let mut untyped = self.untyped.clone();
+        untyped.owners = untyped.owners.for_clone();
+        Handle::new(untyped)
     }
 }
 

@@ -21,7 +21,7 @@ use crate::client::instance::{Absence, OpenInstance};
 use crate::client::retry::Backoff;
 use crate::client::transaction::targets::Target;
 use crate::error::ResourceError;
-use crate::state::operation::Operation;
+use crate::state::operation::{Operation, Operations};
 use crate::state::resource::{CodecOf, Resource};
 use crate::wire::fencing::FencingToken;
 
@@ -164,6 +164,7 @@ impl<R: Resource> Handle<R> {
             kind: R::KIND,
             number: O::NUMBER,
             commands_of_readers: R::COMMANDS_OF_READERS,
+            flagged: &<R::Operations as Operations<R>>::FLAGGED,
             keys_written: R::HOOKS.keys_written,
             encode: &|head, max| CodecOf::<R>::encode_request(head, operation, max),
         })

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use super::sending::refusal;
 use crate::client::call::UntypedCall;
 use crate::client::fencing::{FOREIGN_GUARD, Form, is_foreign};
+use crate::client::grant::owners::Owners;
 use crate::client::idempotency::KeyedRequest;
 use crate::client::instance::{InstanceRef, OpenInstance};
 use crate::client::meters::CallTimer;
@@ -25,6 +26,7 @@ use crate::client::own_writes::{Enclosing, OwnWrite, ResourceInSession};
 use crate::encoding::{Encoder, EncodingError};
 use crate::error::ResourceError;
 use crate::state::footprint::KeysWritten;
+use crate::state::operation::Flagged;
 use crate::wire::fencing::FencingToken;
 
 /// A handle to an open resource of any type.
@@ -50,6 +52,9 @@ pub(crate) struct UntypedHandle {
     /// The transaction and update closures inside which this handle was cloned. A write through the handle
     /// counts as a write by those closures, even if it comes from a task that they spawned.
     pub(super) enclosing: Enclosing,
+    /// The guards that this handle belongs to. Cloning an `UntypedHandle` adds none, because only the library
+    /// does that.
+    pub(super) owners: Owners,
 }
 
 /// A type-erased operation that is about to be submitted.
@@ -59,6 +64,7 @@ pub(super) struct Request<'a> {
     /// The commands that need only read permission, such as those that manage a watch or release a lock. They
     /// don't count as application writes.
     pub(super) commands_of_readers: &'static [u16],
+    pub(super) flagged: &'static Flagged,
     pub(super) keys_written: fn(u16, &Bytes) -> KeysWritten,
     pub(super) encode: &'a Encode<'a>,
 }
@@ -67,14 +73,18 @@ pub(super) struct Request<'a> {
 type Encode<'a> = dyn Fn(&[u8], usize) -> Result<Bytes, EncodingError> + 'a;
 
 impl Request<'_> {
-    fn is_write(&self) -> bool {
+    pub(super) fn is_write(&self) -> bool {
         !self.commands_of_readers.contains(&self.number)
     }
 
     /// Returns a call that fails without being submitted, because its guard belongs to another cluster.
     pub(super) fn declined_for_foreign_guard(&self) -> UntypedCall {
+        self.declined(ResourceError::Declined(format!("not done: {FOREIGN_GUARD}").into()))
+    }
+
+    fn declined(&self, error: ResourceError) -> UntypedCall {
         UntypedCall {
-            completion: Err(Box::new(ResourceError::Declined(format!("not done: {FOREIGN_GUARD}").into()))),
+            completion: Err(Box::new(error)),
             kind: self.kind,
             operation: self.number,
             attempt: None,
@@ -117,6 +127,7 @@ impl UntypedHandle {
             sharing,
             may_be_deferred,
             enclosing,
+            owners: Owners::of_opener(),
         }
     }
 
@@ -171,6 +182,9 @@ impl UntypedHandle {
     pub(super) fn command(&self, command: &Request<'_>, submission: Submission<'_>) -> UntypedCall {
         if self.has_foreign_guard && command.is_write() {
             return command.declined_for_foreign_guard();
+        }
+        if let Err(error) = self.check_escape(command, &submission) {
+            return command.declined(error);
         }
         let own_write = self.note(command);
         let is_reserved = self.is_reserved;
@@ -379,6 +393,7 @@ impl Clone for UntypedHandle {
             path: self.path.clone(),
             keyed: self.keyed.clone(),
             enclosing: self.enclosing.and_running(),
+            owners: self.owners.clone(),
             ..*self
         }
     }

@@ -5,6 +5,9 @@
 //! conflict again. The servers report only that a read changed, not who changed it. The client therefore logs
 //! each closure's reads and outside writes, and compares them.
 //!
+//! Most outside writes of a transaction's closure never get this far, because
+//! [`escapes`](crate::client::transaction::escapes) rejects them.
+//!
 //! | Module | Question that it answers |
 //! |---|---|
 //! | `enclosing` | Which closures does a write belong to? |

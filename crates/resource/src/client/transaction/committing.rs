@@ -37,7 +37,9 @@ impl Draft {
     /// reflect one consistent state (M8).
     pub(super) fn submit(&mut self) -> Result<Option<Submitted>, TransactionError> {
         if self.error.is_none() {
+            self.reject_nested_commit()?;
             self.decline_foreign_guards()?;
+            self.decline_lost_owners()?;
             self.protect_enclosing()?;
         }
         self.send()
@@ -49,6 +51,13 @@ impl Draft {
             Some((part, _)) => Err(TransactionError::declined(part.clone(), FOREIGN_GUARD)),
             None => Ok(()),
         }
+    }
+
+    /// Rejects the commit if a write's handle belongs to a lost guard. If the transaction requires a guard,
+    /// the servers decide instead, as they do for a fenced write.
+    fn decline_lost_owners(&self) -> Result<(), ResourceError> {
+        let is_fenced = self.conditions.iter().any(|condition| condition.part.is_guard());
+        if is_fenced { Ok(()) } else { self.owners.check() }
     }
 
     fn send(&self) -> Result<Option<Submitted>, TransactionError> {

@@ -13,10 +13,12 @@ use futures_util::future::BoxFuture;
 
 use super::deferred::Slot;
 use super::error::{Label, Part, Refusal, TransactionError};
+use super::escapes::ClientOfHandle;
 use super::nesting::Nesting;
 use super::reads::Reads;
 use super::rewrites::{Rebuild, Values};
 use super::targets::{Target, Targets};
+use crate::client::grant::owners::Owners;
 use crate::client::own_writes::ClosureLog;
 use crate::encoding::{Encoding, EncodingError};
 use crate::error::ResourceError;
@@ -82,6 +84,8 @@ pub(super) struct Draft {
     /// be added before any handle reveals the transaction's own cluster.
     pub(super) guard_clusters: Vec<(Part, ClusterId)>,
     pub(super) effects: Vec<DraftEffect>,
+    /// The guards that the handles of the writes belong to.
+    pub(super) owners: Owners,
     /// Keyed by path, because several handles can refer to the same resource.
     pub(super) changes: BTreeMap<Arc<str>, Changes>,
     /// The request that provides the idempotency key for the commit.
@@ -99,6 +103,8 @@ pub(super) struct Draft {
     pub(super) runner: Option<Waker>,
     /// Records the closure's reads, and any writes that it makes outside the transaction.
     pub(super) closure: Weak<ClosureLog>,
+    /// The client of the first handle that the closure passed this transaction to.
+    pub(super) client: Option<ClientOfHandle>,
     pub(super) nesting: Nesting,
 }
 
@@ -197,8 +203,10 @@ impl Draft {
         }
     }
 
-    /// Returns the draft for the next attempt, which keeps only this attempt's targets and cached reads.
+    /// Returns the draft for the next attempt, which keeps only this attempt's client, targets and cached
+    /// reads.
     pub(super) fn for_next_attempt(self) -> Draft {
-        Draft { targets: self.targets, reads: self.reads.for_next_attempt(), ..Draft::default() }
+        let reads = self.reads.for_next_attempt();
+        Draft { client: self.client, targets: self.targets, reads, ..Draft::default() }
     }
 }

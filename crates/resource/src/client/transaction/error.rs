@@ -88,18 +88,6 @@ impl TransactionError {
         }
     }
 
-    /// Returns `true` if the transaction did not take effect and cannot take effect later.
-    #[must_use]
-    pub fn is_not_done(&self) -> bool {
-        self.effect() == Effect::NotDone
-    }
-
-    /// Returns `true` if the outcome is unknown: the transaction may have taken effect, or may still do so.
-    #[must_use]
-    pub fn is_unknown(&self) -> bool {
-        self.effect() == Effect::Unknown
-    }
-
     /// Returns the reason, if this error has one.
     #[doc(hidden)]
     #[must_use]
@@ -128,6 +116,8 @@ impl TransactionError {
         TransactionError::Failed(part, ResourceError::Declined(reason.into()))
     }
 }
+
+crate::effect_methods!(TransactionError);
 
 impl HasEffect for TransactionError {
     fn effect(&self) -> Effect {
@@ -194,6 +184,10 @@ impl Part {
     pub(super) fn for_guard(mut self) -> Self {
         Arc::make_mut(&mut self.0).is_guard = true;
         self
+    }
+
+    pub(super) fn is_guard(&self) -> bool {
+        self.0.is_guard
     }
 
     /// Returns the position of this part in the transaction. Parts are numbered from 1, in the order in which

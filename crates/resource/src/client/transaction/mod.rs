@@ -7,6 +7,7 @@ mod committing;
 pub(crate) mod deferred;
 mod draft;
 pub(crate) mod error;
+pub(crate) mod escapes;
 mod failures;
 pub(crate) mod guard;
 mod nesting;
@@ -57,15 +58,20 @@ impl Transaction {
     /// transaction. When that happens, the future of the previous run may be dropped at any of its reads.
     ///
     /// # Writes outside the transaction
-    /// The closure should not change anything outside its transaction. Such a write takes effect even if the
-    /// transaction doesn't commit, and every run of the closure repeats it.
+    /// If the closure makes a write without `within`, that write is rejected as not done, and the transaction
+    /// fails with the same error even if the closure ignores it. The same goes for the commit of a nested
+    /// transaction that writes.
     ///
-    /// If the closure's own write causes a conflict, the closure is not run again. If the closure starts a
-    /// nested transaction that would change something the closure read, the nested transaction is rejected.
+    /// This applies to the writes that a transaction can make, including their variants such as
+    /// `put_if_absent`, and to the commands of custom resources. Other calls take effect immediately, and
+    /// every run of the closure repeats them. For example, the closure can read, generate an ID or take a
+    /// lock.
     ///
-    /// Be careful if the closure spawns a task. Atomix attributes the task's writes to the closure only if
-    /// the closure itself cloned the handle that the task uses. Cloning an `Arc` that contains the handle is
-    /// not enough.
+    /// A write through a different client isn't rejected once the closure has called `within`, which
+    /// determines the transaction's client. Neither is a write by a task that the closure spawned. If such a
+    /// write causes a conflict, the closure is not run again. Atomix attributes a task's writes to the
+    /// closure only if the closure itself cloned the handle that the task uses. Cloning an `Arc` that
+    /// contains the handle is not enough.
     ///
     /// A spawned task whose writes aren't attributed to the closure counts as another writer. If such a task
     /// changes something that the closure read, the closure keeps retrying for 30 seconds, and every run
@@ -87,8 +93,8 @@ impl Transaction {
     /// # Errors
     /// - If the closure returns an error, the transaction is abandoned and that error is returned.
     /// - Returns [`TransactionError::Conflict`] after 30 seconds of conflicts.
-    /// - Returns [`ResourceError::PartlyDone`] instead of that conflict if the closure wrote outside its
-    ///   transaction.
+    /// - Returns [`ResourceError::PartlyDone`] instead of that conflict if the closure wrote through a
+    ///   spawned task or a different client.
     /// - Also fails for the same reasons as [`Transaction::commit`].
     ///
     /// # Cancel safety
@@ -144,8 +150,8 @@ impl Transaction {
     /// If a part of the transaction fails, nothing is changed, and the error identifies the first part that
     /// failed. For example, a condition that isn't met results in [`TransactionError::Unmet`].
     ///
-    /// If you commit a transaction inside the closure of [`Transaction::run`] or of an update, any write that
-    /// would change what that closure read fails.
+    /// If you commit a transaction that writes inside the closure of [`Transaction::run`], both transactions
+    /// fail. Inside the closure of an update, the commit fails if it would change what that closure read.
     ///
     /// If the error is [`TransactionError::Resource`], you should check `is_unknown()`. It returns `true` if,
     /// for example, the session ended before the reply arrived. In that case, either all of the writes were

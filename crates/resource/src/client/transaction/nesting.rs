@@ -3,6 +3,9 @@
 //! The inner transaction takes effect independently of the outer one. If it changed something that the
 //! closure read, the outer transaction or update would always conflict. The client therefore rejects such an
 //! inner transaction before it takes effect.
+//!
+//! This module sees only the commits that [`escapes`](super::escapes) lets through: those of an update's
+//! closure, of a task that a closure spawned, and of another client.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -32,7 +32,7 @@ where
     let mut attempts = Attempts::new(&queue);
     loop {
         let transaction = attempts.begin();
-        let attempt = attempts.log.enter(|| closure(transaction));
+        let attempt = attempts.enter(|| closure(transaction));
         let result = attempts.until_conflict(pin!(attempt)).await;
         let conflict = match (result, attempts.end()) {
             (_, Some(conflict)) => conflict,
@@ -93,13 +93,18 @@ impl<'a> Attempts<'a> {
     async fn until_conflict<F: Future>(&mut self, mut attempt: Pin<&mut F>) -> Option<F::Output> {
         poll_fn(move |cx| {
             self.wake_at_conflict(cx.waker());
-            match self.log.enter(|| attempt.as_mut().poll(cx)) {
+            match self.enter(|| attempt.as_mut().poll(cx)) {
                 Poll::Ready(result) => Poll::Ready(Some(result)),
                 Poll::Pending if self.has_conflict() => Poll::Ready(None),
                 Poll::Pending => Poll::Pending,
             }
         })
         .await
+    }
+
+    /// Runs `code`, which calls the closure or polls its future.
+    fn enter<T>(&self, code: impl FnOnce() -> T) -> T {
+        self.running().enter(|| self.log.enter(code))
     }
 
     fn running(&self) -> &SharedDraft {

@@ -58,6 +58,7 @@ pub trait Within {
         Self: 'a;
 
     /// Returns a scope whose methods add this resource's reads, conditions and writes to `transaction`.
+    #[must_use]
     fn within<'a>(&'a self, transaction: &'a Transaction) -> Self::Scope<'a>;
 }
 
@@ -81,7 +82,9 @@ impl<R: Resource> Handle<R> {
     /// still held.
     #[must_use]
     pub fn within<'a>(&'a self, transaction: &'a Transaction) -> Scope<'a, R> {
-        Scope { transaction, target: self.target(), handle: self }
+        let target = self.target();
+        transaction.draft.note_client(&target);
+        Scope { transaction, target, handle: self }
     }
 }
 
@@ -526,6 +529,7 @@ impl<R: Resource> Scope<'_, R> {
         let part = self.part(&mut draft, label);
         let id = EffectId(part.number());
         draft.nesting.enclosing = draft.nesting.enclosing.and(&self.handle.enclosing());
+        draft.owners = draft.owners.and(self.handle.owners());
         if self.handle.has_foreign_guard() {
             draft.fail(TransactionError::declined(part.clone(), FOREIGN_GUARD));
         }

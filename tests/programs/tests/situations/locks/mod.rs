@@ -2,4 +2,5 @@
 
 mod bursts;
 mod kept_guards;
+mod spawned;
 mod waits;

@@ -64,7 +64,9 @@ async fn a_snapshot_hides_no_write_of_the_reader_itself() -> Result {
         for key in 0..10 {
             own.within(txn).get(&key.to_string()).await?;
         }
-        own.put("own", &number).await.expect("the write succeeds");
+        let map = own.clone();
+        let write = tokio::spawn(async move { map.put("own", &number).await });
+        write.await.expect("no panic").expect("the write succeeds");
         own.within(txn).get("own").await
     };
     assert_eq!(read_on(&Transaction::new(), 1).await?, Some(1));

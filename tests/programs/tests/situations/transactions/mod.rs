@@ -3,11 +3,13 @@
 mod builders;
 mod closures;
 mod contention;
+mod escapes;
 mod limits;
 mod model;
 mod own_writes;
 mod quota;
 mod rival;
+mod tally;
 mod tasks;
 
 use atomix::{Atomix, DistributedMap, TransactionError};

@@ -1,18 +1,34 @@
-//! Tests closures that write outside their own transaction, through plain calls or nested transactions.
+//! Tests closures that write outside their own transaction, through a spawned task or a different client.
 
 use std::cell::Cell;
 use std::fmt::Debug;
 use std::time::Duration;
 
-use atomix::resource::prelude::*;
-use atomix::{Error, ResourceError, Transaction, TransactionError};
+use atomix::{Error, ResourceError, Transaction, TransactionError, Within};
 use atomix_sim::Result;
-use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
+use super::tally::{DistributedTally, Tally};
 use super::{Numbers, Rival, refusal, two_handles};
 
 type Outcome<T = ()> = std::result::Result<T, Error>;
+
+/// Evaluates `$body` in a new task, with clones of the handles.
+macro_rules! spawned {
+    ($($handle:ident),* => $body:expr) => {{
+        $(let $handle = $handle.clone();)*
+        tokio::spawn(async move { $body }).await.expect("no panic")
+    }};
+}
+
+/// Like [`raise`], but in a new task.
+async fn raise_apart(map: &Numbers, key: &'static str) -> std::result::Result<(), TransactionError> {
+    spawned!(map => raise(&map, key).await)
+}
+
+async fn commit_apart(txn: Transaction) -> Outcome {
+    Ok(spawned!(=> txn.commit().await).map(drop)?)
+}
 
 /// Adds one to a key, in a transaction of its own.
 async fn raise(map: &Numbers, key: &str) -> std::result::Result<(), TransactionError> {
@@ -67,7 +83,7 @@ async fn m8_a_nested_transaction_that_would_cause_a_conflict_is_refused() -> Res
     let (_, own, _) = two_handles(&cluster).await?;
     let outer = Transaction::run(async |txn| {
         own.within(&txn).get("a").await?;
-        raise(&own, "a").await
+        raise_apart(&own, "a").await
     });
     assert_eq!(
         refusal(outer.await),
@@ -78,16 +94,11 @@ async fn m8_a_nested_transaction_that_would_cause_a_conflict_is_refused() -> Res
     let by_hand = async || {
         let txn = Transaction::new();
         own.within(&txn).put("b", &1).put("a", &1);
-        Ok(txn.commit().await.map(drop)?)
+        commit_apart(txn).await
     };
     assert_refused(after_read(&own, by_hand).await);
-    let two_levels_down = async || run(&own, async |_| Ok(raise(&own, "a").await?)).await.0;
+    let two_levels_down = async || run(&own, async |_| Ok(raise_apart(&own, "a").await?)).await.0;
     assert_refused(after_read(&own, two_levels_down).await);
-    let spawned = async || {
-        let map = own.clone();
-        Ok(tokio::spawn(async move { raise(&map, "a").await }).await.expect("no panic")?)
-    };
-    assert_refused(after_read(&own, spawned).await);
     assert_eq!(own.entries().await?, []);
     Ok(())
 }
@@ -96,8 +107,8 @@ async fn m8_a_nested_transaction_that_would_cause_a_conflict_is_refused() -> Res
 async fn a_refusal_after_an_earlier_write_is_partly_done() -> Result {
     let map: Numbers = atomix_sim::atomix().await.map("/map").await?;
     let (result, runs) = after_read(&map, async || {
-        raise(&map, "b").await?;
-        Ok(raise(&map, "a").await?)
+        raise_apart(&map, "b").await?;
+        Ok(raise_apart(&map, "a").await?)
     })
     .await;
     let error = result.expect_err("the second one is refused");
@@ -110,7 +121,8 @@ async fn a_refusal_after_an_earlier_write_is_partly_done() -> Result {
 async fn m8_a_closure_does_not_run_again_for_its_own_write() -> Result {
     let cluster = atomix_sim::cluster(1).await?;
     let (atomix, own, _) = two_handles(&cluster).await?;
-    let (result, runs) = after_read(&own, async || Ok(own.put("a", &1).await.map(drop)?)).await;
+    let (result, runs) =
+        after_read(&own, async || Ok(spawned!(own => own.put("a", &1).await).map(drop)?)).await;
     assert_eq!(
         result.as_ref().expect_err("a conflict").to_string(),
         "partly done: the closure made a write outside the transaction, and that write changed the result of \
@@ -120,22 +132,19 @@ async fn m8_a_closure_does_not_run_again_for_its_own_write() -> Result {
     );
     assert_own_conflict((result, runs));
     let not_awaited = async || {
-        drop(own.put("a", &2));
+        spawned!(own => drop(own.put("a", &2)));
         Ok(())
     };
     assert_own_conflict(after_read(&own, not_awaited).await);
-    assert_own_conflict(after_read(&own, async || Ok(own.update("a", |_| Some(4)).await.map(drop)?)).await);
+    let update = async || Ok(spawned!(own => own.update("a", |_| Some(4)).await).map(drop)?);
+    assert_own_conflict(after_read(&own, update).await);
     let guard = atomix.lock("/lock").await?.lock().await?;
     let fenced = own.fenced(&guard);
-    assert_own_conflict(after_read(&own, async || Ok(fenced.put("a", &5).await.map(drop)?)).await);
-    let spawned = async || {
-        let map = own.clone();
-        Ok(tokio::spawn(async move { map.put("a", &6).await }).await.expect("no panic").map(drop)?)
-    };
-    assert_own_conflict(after_read(&own, spawned).await);
+    let put = async || Ok(spawned!(fenced => fenced.put("a", &5).await).map(drop)?);
+    assert_own_conflict(after_read(&own, put).await);
     let found_by_a_later_read = async |txn: &Transaction| {
         own.within(txn).entries().await?;
-        own.clear().await?;
+        spawned!(own => own.clear().await)?;
         Ok(own.within(txn).get("b").await.map(drop)?)
     };
     assert_own_conflict(run(&own, found_by_a_later_read).await);
@@ -161,27 +170,6 @@ async fn a_closure_may_stage_one_conflict_through_another_client() -> Result {
     Ok(())
 }
 
-#[derive(Clone, Default, Serialize, Deserialize)]
-struct Tally(u64);
-
-#[resource(kind = "situations/tally", handle = pub(self) DistributedTally)]
-impl Tally {
-    #[command(1)]
-    fn raise(&mut self) {
-        self.0 += 1;
-    }
-
-    #[query(2)]
-    fn count(&self) -> u64 {
-        self.0
-    }
-
-    #[query(3)]
-    fn is_huge(&self) -> bool {
-        self.0 > 100
-    }
-}
-
 #[tokio::test]
 async fn each_standard_kind_is_protected() -> Result {
     let cluster = atomix_sim::cluster(1).await?;
@@ -193,7 +181,7 @@ async fn each_standard_kind_is_protected() -> Result {
             let handle = $handle.await?;
             let plain = async |txn: &Transaction| {
                 handle.within(txn).$read($($key)?).await?;
-                handle.$write($($first),*).await?;
+                spawned!(handle => handle.$write($($first),*).await)?;
                 Ok(())
             };
             assert_own_conflict(run(&map, plain).await);
@@ -201,7 +189,7 @@ async fn each_standard_kind_is_protected() -> Result {
                 handle.within(txn).$read($($key)?).await?;
                 let inner = Transaction::new();
                 handle.within(&inner).$nested($($second),*);
-                Ok(inner.commit().await.map(drop)?)
+                commit_apart(inner).await
             };
             assert_refused(run(&map, nested).await);
         };
@@ -222,7 +210,7 @@ async fn a_nested_write_to_an_own_kind_is_never_refused_and_never_repeated() -> 
     let nested = async || -> Outcome {
         let inner = Transaction::new();
         tally.within(&inner).raise();
-        Ok(inner.commit().await.map(drop)?)
+        commit_apart(inner).await
     };
     let harmless = async |txn: &Transaction| {
         tally.within(txn).is_huge().await?;
@@ -246,7 +234,7 @@ async fn a_nested_push_is_refused_only_if_it_changes_the_first_item() -> Result 
         queue.within(txn).peek().await?;
         let inner = Transaction::new();
         queue.within(&inner).push(&2);
-        Ok(inner.commit().await.map(drop)?)
+        commit_apart(inner).await
     };
     assert_refused(run(&map, &body).await);
     queue.push(&1).await?;
@@ -266,7 +254,7 @@ async fn a_nested_write_that_leaves_a_number_or_a_queue_as_it_is_passes() -> Res
         let inner = Transaction::new();
         long.within(&inner).set(number);
         queue.within(&inner).pop();
-        Ok(inner.commit().await.map(drop)?)
+        commit_apart(inner).await
     };
     assert_eq!(run(&map, async |txn| body(txn, 300).await).await, (Ok(()), 1));
     assert_refused(run(&map, async |txn| body(txn, 301).await).await);
@@ -301,7 +289,7 @@ async fn a_nested_write_that_left_the_length_alone_is_not_blamed_for_it() -> Res
     let (rival, has_interfered) = (Rival::default(), Cell::new(false));
     let body = async |txn: &Transaction| {
         map.within(txn).len().await?;
-        raise(&map, "present").await?;
+        raise_apart(&map, "present").await?;
         if !has_interfered.replace(true) {
             rival.interfere().await;
         }
@@ -320,21 +308,21 @@ async fn writes_that_cause_no_conflict_pass() -> Result {
     own.put("present", &0).await?;
     let body = async |txn: &Transaction| {
         let map = own.within(txn);
-        raise(&own, "before").await?;
+        raise_apart(&own, "before").await?;
         assert_eq!(map.get("before").await?, Some(1));
         map.get("a").await?;
         map.range("m".."n").await?;
         map.contains_key("present").await?;
-        raise(&own, "b").await?;
-        raise(&second, "a").await?;
+        raise_apart(&own, "b").await?;
+        raise_apart(&second, "a").await?;
         raise(&same_path_elsewhere, "a").await?;
         map.len().await?;
         // Neither the presence of this key nor the number of keys changes.
-        raise(&own, "present").await?;
+        raise_apart(&own, "present").await?;
         raise(&other, "present").await?;
         let removal = Transaction::new();
         own.within(&removal).remove("a").remove("middle");
-        Ok(removal.commit().await.map(drop)?)
+        commit_apart(removal).await
     };
     assert_eq!(run(&own, body).await, (Ok(()), 1));
     assert_eq!(own.get("present").await?, Some(2));
@@ -350,10 +338,11 @@ async fn a_real_conflict_is_retried_beside_harmless_writes() -> Result {
         let body = async |txn: &Transaction| {
             // The second run has the replies of the first one, which lack this write.
             runs.set(runs.get() + 1);
+            let map = own.within(txn);
             other.put("mine", &runs.get()).await?;
-            assert_eq!(own.within(txn).get("mine").await?, Some(runs.get()));
+            assert_eq!(map.get("mine").await?, Some(runs.get()));
             own.within(txn).get("a").await?;
-            own.put("b", &1).await?;
+            spawned!(own => own.put("b", &1).await)?;
             if runs.get() == 1 {
                 rival.interfere().await;
             }
@@ -373,7 +362,7 @@ async fn a_real_conflict_does_not_hide_an_own_one() -> Result {
         map.within(txn).get("a").await?;
         map.within(txn).get("b").await?;
         rival.interfere().await;
-        Ok(map.put("b", &1).await.map(drop)?)
+        Ok(spawned!(map => map.put("b", &1).await).map(drop)?)
     };
     assert_own_conflict(rival.beside(run(&map, body), async || map.put("a", &1).await).await);
     Ok(())
@@ -382,8 +371,10 @@ async fn a_real_conflict_does_not_hide_an_own_one() -> Result {
 #[tokio::test]
 async fn transactions_that_are_joined_in_one_task_retry() -> Result {
     let map: Numbers = atomix_sim::atomix().await.map("/map").await?;
-    let three =
-        async || Ok(tokio::try_join!(raise(&map, "b"), raise(&map, "b"), raise(&map, "b")).map(drop)?);
+    let three = async || {
+        let joined = spawned!(map => tokio::try_join!(raise(&map, "b"), raise(&map, "b"), raise(&map, "b")));
+        Ok(joined.map(drop)?)
+    };
     three().await?;
     assert_eq!(after_read(&map, three).await, (Ok(()), 1));
     assert_eq!(map.get("b").await?, Some(6));
@@ -395,7 +386,7 @@ async fn endless_conflicts_after_outside_writes_are_partly_done() -> Result {
     let map: Numbers = atomix_sim::atomix().await.map("/map").await?;
     let rival = Rival::default();
     let body = async || {
-        raise(&map, "b").await?;
+        raise_apart(&map, "b").await?;
         sleep(Duration::from_secs(10)).await;
         rival.interfere().await;
         Ok(())

@@ -4,6 +4,7 @@
 //! if it hasn't submitted anything yet. Otherwise, every run would repeat the same first submissions, fill
 //! the queue with them, and never get further.
 
+use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
@@ -91,9 +92,13 @@ where
     F: Future<Output = Result<T, QueueError>> + Send,
     S: Fn(&Handle<Queue>) -> F + Send,
 {
+    // `submit` may use a handle that all clones of the queue share.
+    if let Err(error) = queue.check_owners() {
+        return Either::Left(Either::Left(ready(Err(error.into()))));
+    }
     let first = submit(queue);
     match rejections::current() {
-        None => Either::Left(first),
+        None => Either::Left(Either::Right(first)),
         Some(attempt) => {
             let follows_another = attempt.waiting.pending.fetch_add(1, Relaxed) > 0;
             Either::Right(Box::pin(repeat(attempt, follows_another, queue.clone(), first, submit)))
