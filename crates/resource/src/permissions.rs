@@ -32,5 +32,6 @@ pub use atomix_protocol::access::{ANONYMOUS, AccessToken, Right};
 
 pub use crate::client::permissions::DistributedPermissions;
 pub use crate::state::permissions::{PATH, Permissions};
+#[doc(hidden)]
 pub use crate::wire::permissions as op;
 pub use crate::wire::permissions::{Listing, PermissionRefusal, Rule, TokenInfo};
