@@ -16,6 +16,7 @@ latch.wait().await?;
 "#)]
 
 mod handle;
+#[doc(hidden)]
 pub mod op;
 mod state;
 #[cfg(test)]

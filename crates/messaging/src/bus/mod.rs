@@ -79,6 +79,7 @@
 
 mod error;
 mod handle;
+#[doc(hidden)]
 pub mod op;
 mod state;
 #[cfg(test)]

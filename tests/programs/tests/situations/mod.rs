@@ -17,6 +17,7 @@ mod maps;
 mod queues;
 mod rate_limits;
 mod reads;
+mod service_types;
 mod streams;
 mod tasks;
 mod transactions;

@@ -6,6 +6,7 @@
 
 mod encoded;
 pub(crate) mod hold;
+pub(crate) mod owners;
 pub(crate) mod pending;
 mod request;
 pub(crate) mod requests;
