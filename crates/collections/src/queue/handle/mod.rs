@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use atomix_resource::encoding::{Any, EncodingError, decode_value};
 use atomix_resource::fencing::Fencing;
-use atomix_resource::grant::{Denied, Refusal, Requests, Wait};
+use atomix_resource::grant::{Denied, Owners, Refusal, Requests, Wait};
 use atomix_resource::idempotency::{Keyable, KeyedRequest};
 use atomix_resource::{
     Consistency, Effect, Handle, ResourceError, ResourceHandle, Session, Sharing, Transaction, open,
@@ -325,10 +325,14 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         location: &'static Location<'static>,
         wait: Wait,
     ) -> impl Future<Output = Result<(Lease, Bytes), Denied>> + Send + use<T> {
-        let writer = self.writer.clone();
+        let writer = Owners::unchanged(|| self.writer.clone());
         let queue = self.queue.clone();
         async move {
-            let attempt = |wait, until| queue.request_with_wait(location, &Take { wait }, wait, until);
+            let attempt = |wait, until| {
+                let request = || queue.request_with_wait(location, &Take { wait }, wait, until);
+                let request = writer.check_owners().map(|()| request());
+                async move { request?.await }
+            };
             match queue.keep_waiting(wait, attempt).await? {
                 (hold, Given::Item(Item { value, attempts, returned })) => Ok((
                     Lease { queue, writer, hold, attempts, returned, completion: Completion::default() },

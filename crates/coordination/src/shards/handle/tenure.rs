@@ -176,6 +176,7 @@ impl Tenure {
         let result = unless(overdue, held.hold.run(call)).await.and_then(Result::ok);
         if result.is_none() {
             // Invalidate the guard first, because the handler's destructors run next and may check it.
+            held.hold.note_canceled();
             held.end_guards();
         }
         result

@@ -200,6 +200,13 @@ impl Hold {
         run_while_valid(|| !self.valid_for().is_zero(), self.downgrade().wait_for_loss(), work).await
     }
 
+    /// Records that the work under this grant was canceled. The handles that it cloned then count the grant as
+    /// lost, even if it is released normally.
+    #[doc(hidden)]
+    pub fn note_canceled(&self) {
+        self.grant.owner.end(|| Some(self.loss().unwrap_or(Loss::Withdrawn)));
+    }
+
     /// Releases the grant and waits for the cluster to confirm the release.
     ///
     /// The grant stops being valid as soon as you call this method.

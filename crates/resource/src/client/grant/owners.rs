@@ -141,6 +141,12 @@ impl Owners {
         Surroundings { opener, ..Surroundings::NONE }.run(code)
     }
 
+    /// Runs `code`, in which the library makes clones of its own. They keep the owners of their originals, but
+    /// don't belong to the guards under which the calling code runs.
+    pub fn unchanged<T>(code: impl FnOnce() -> T) -> T {
+        Surroundings::NONE.run(code)
+    }
+
     /// Runs `code`, which builds a value that several handles share. The handles that it clones have no
     /// owners.
     pub(crate) fn sharing<T>(code: impl FnOnce() -> T) -> T {

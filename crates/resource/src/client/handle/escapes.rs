@@ -48,4 +48,13 @@ impl<R> Handle<R> {
     pub(crate) fn owners(&self) -> &Owners {
         &self.untyped.owners
     }
+
+    /// Checks that this handle may still take a task, whose handler would otherwise fail at its first write.
+    ///
+    /// # Errors
+    /// Fails if this handle belongs to a lost guard.
+    #[doc(hidden)]
+    pub fn check_owners(&self) -> Result<(), ResourceError> {
+        self.untyped.check_owners()
+    }
 }

@@ -198,3 +198,36 @@ async fn a_loss_leaves_other_handles_alone() -> Result {
     client.lock("/lock").await?.lock().await?.unlock().await?;
     Ok(())
 }
+
+#[tokio::test]
+async fn a_worker_that_was_spawned_under_a_lost_guard_takes_no_more_tasks() -> Result {
+    let cluster = atomix_sim::cluster(1).await?;
+    let (atomix, operator) = (cluster.client().await?, cluster.client().await?);
+    let tasks = atomix.task_queue::<u8>("/tasks", QueueSettings::default()).await?;
+    let guard = atomix.lock("/lock").await?.lock().await?;
+    let spawn = async { Some(tokio::spawn(tasks.clone().worker().run_spawned(async |_, _| Ok(())))) };
+    let worker = guard.run(spawn).await?.expect("it was spawned");
+    end_session(&atomix, &operator).await?;
+    drop(guard);
+    assert_names_guard(worker.await?, "/lock");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_handler_that_its_worker_cancels_counts_as_a_loss_but_only_for_its_own_clones() -> Result {
+    let atomix = atomix_sim::atomix().await;
+    let map: Numbers = atomix.map("/map").await?;
+    let tasks = atomix.task_queue::<u8>("/tasks", QueueSettings::default()).await?;
+    tasks.submit(&1).await?;
+    let (sender, mut handles) = mpsc::unbounded_channel();
+    let handler = move |_, _| async move {
+        sender.send((map.clone(), map)).expect("the test waits");
+        pending().await
+    };
+    let second = Duration::from_secs(1);
+    tasks.worker().grace(second).run_spawned_until(sleep(second), handler).await?;
+    let (cloned, captured) = handles.recv().await.expect("the handler ran");
+    assert_names_guard(cloned.put(&0, &0).await, "/tasks");
+    captured.put(&0, &0).await?;
+    Ok(())
+}

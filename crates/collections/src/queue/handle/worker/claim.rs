@@ -68,8 +68,10 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
         let reader = self.reader.get().copied().unwrap_or(Reader::ANY);
         let (lost, shortage) = (self.lost.clone(), self.shortage.clone());
         let acquittal = lost.report(queue.handle());
-        let request = queue.request_with_wait(claimant.location, &Claim { wait, reader }, wait, until);
+        let request = || queue.request_with_wait(claimant.location, &Claim { wait, reader }, wait, until);
+        let request = self.handle().check_owners().map(|()| request());
         async move {
+            let request = request?;
             // Stop waiting for the report of lost attempts once the request has a result, because the report
             // has no timeout.
             let answer = match select(pin!(acquittal), pin!(request)).await {
@@ -188,6 +190,9 @@ impl TaskClaim {
             self.leave_once_stopped();
             return None;
         };
+        if result.is_none() {
+            self.hold.note_canceled();
+        }
         Some(match result {
             Some(result) => self.report(result),
             None if self.is_single_attempt() => self

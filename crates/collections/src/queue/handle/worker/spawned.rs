@@ -5,7 +5,7 @@ use std::future::pending;
 use std::panic::resume_unwind;
 use std::sync::{Arc, OnceLock};
 
-use atomix_resource::grant::{Lost, WeakHold};
+use atomix_resource::grant::{Lost, Owners, WeakHold};
 use atomix_resource::{Handle, Sequence};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -76,7 +76,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
     {
         let places = Arc::new(Semaphore::new(self.concurrency.min(Semaphore::MAX_PERMITS)));
         let spawning = move |task, attempt: Attempt| {
-            let (handler, places) = (handler.clone(), places.clone());
+            let (handler, places) = (Owners::unchanged(|| handler.clone()), places.clone());
             let (hold, rejections) = (attempt.0.hold.clone(), attempt.0.rejections.clone());
             let presence = Arc::<SpawnedHandler>::default();
             attempt.0.spawned.get_or_init(|| Arc::downgrade(&presence));
