@@ -39,8 +39,9 @@ impl Memory {
         if options.link_bytes == LINK_BYTES {
             options.link_bytes = self.scale(LINK_BYTES, 4);
         }
-        if options.waiting_bytes == WAITING_BYTES {
-            options.waiting_bytes = self.scale(WAITING_BYTES, 4);
+        if options.waiting_bytes == WAITING_BYTES && self.0.is_some_and(|bytes| bytes < AMPLE_BYTES) {
+            // The transport tolerates four times this limit for a few seconds.
+            options.waiting_bytes = self.scale(WAITING_BYTES / 4, 3);
         }
     }
 
@@ -69,11 +70,11 @@ mod tests {
 
     #[test]
     fn only_the_defaults_of_a_small_server_shrink() {
-        assert_eq!(sizes(Some(96 << 20), |_| ()), (6, 16, 24));
-        assert_eq!(sizes(Some(1), |_| ()), (4, 16, 16));
+        assert_eq!(sizes(Some(96 << 20), |_| ()), (6, 16, 12));
+        assert_eq!(sizes(Some(1), |_| ()), (4, 16, 12));
         for ample in [None, Some(AMPLE_BYTES), Some(u64::MAX)] {
             assert_eq!(sizes(ample, |_| ()), (64, 64, 256));
         }
-        assert_eq!(sizes(Some(96 << 20), |options| options.log_memory_bytes = 50 << 20), (50, 16, 24));
+        assert_eq!(sizes(Some(96 << 20), |options| options.log_memory_bytes = 50 << 20), (50, 16, 12));
     }
 }

@@ -19,8 +19,8 @@ one in line takes over. An elected leader that you revoke goes to the back of th
 candidates.
 
 Revoking a shard doesn't move it. The same member gets it again with a new token, which restarts its
-handler. With --token, the member's other shards keep running, and the default for --grace includes
-its stop timeout. To move a member's shards, use `atomix shards remove`.
+handler. With --token, the member's other shards keep running, and its stop timeout is added to
+--grace. To move a member's shards, use `atomix shards remove`.
 
 Use --token to make sure that you only revoke the holder you mean, even if you retry the command or
 the lock changes hands in the meantime. `atomix lock status` shows the holder's session and fencing

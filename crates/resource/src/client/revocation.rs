@@ -69,8 +69,8 @@ impl Revocation {
 
     /// Sets how long a holder has to release its grants before the cluster ends its session.
     ///
-    /// The default is half of the holder's session timeout, plus the member's stop timeout if you revoke one
-    /// shard by its token. The cluster allows at most 24 hours.
+    /// The default is half of the holder's session timeout. If you revoke one shard by its token, the
+    /// cluster adds the member's stop timeout. It allows at most 24 hours in all.
     pub fn grace(self, grace: Duration) -> Self {
         Revocation(Selection { grace_ms: Some(millis(grace)), ..self.0 })
     }

@@ -184,10 +184,8 @@ impl State {
         for (session, through) in holders {
             // A session that already ended has no timeout. Its cleanup will release its grants soon.
             let timeout = cx.timeout_of(session).unwrap_or_default();
-            let grace = selection
-                .grace_ms
-                .map_or(extra_grace.saturating_add(timeout / 2), Duration::from_millis)
-                .min(MAX_GRACE);
+            let grace = selection.grace_ms.map_or(timeout / 2, Duration::from_millis);
+            let grace = grace.saturating_add(extra_grace).min(MAX_GRACE);
             let deadline = cx.time().plus(grace);
             self.revocations.graces.insert(cx.timers().set(deadline), Grace { resource, session, through });
             cx.intervene(Intervention::Revoked {

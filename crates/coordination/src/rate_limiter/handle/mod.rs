@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use self::forecast::{Forecast, peeked};
 use self::sending::Shared;
 use super::error::RateLimitError;
-use super::op::{Call, Digest, Inspect, Inspection, Reset};
+use super::op::{Ruling, Call, Digest, Inspect, Inspection, Reset};
 use super::rate::Rate;
 use super::state::RateLimiter;
 
@@ -102,7 +102,8 @@ impl DistributedRateLimiter {
     /// an expensive one. A call joins the line when you first poll the future.
     ///
     /// If the session is lost and the client recovers, the call joins the line again in the next session. It
-    /// isn't charged again if its permits were granted just before the loss. A call that is made inside
+    /// isn't charged again if its permits were granted just before the loss, unless the outage lasts so long that
+    /// the limiter forgets the call, which takes at least a minute. A call that is made inside
     /// `guard.run` or a handler ends with its session instead.
     ///
     /// # Cancel safety
@@ -157,7 +158,9 @@ impl DistributedRateLimiter {
         let begun = self.call(key, cost).map(|call| (call, self.shared.read(call)));
         async move {
             let (call, read) = begun?;
-            Ok(peeked(&call, &read.await?.0.standing))
+            let (Ruling { standing, .. }, second_read) = read.await?;
+            // Servers that need a second read don't pass a rate on to the waiting calls.
+            Ok(peeked(&call, &if second_read.is_none() { standing.hurried_by(call.rate) } else { standing }))
         }
     }
 
@@ -252,7 +255,7 @@ impl ResourceHandle for DistributedRateLimiter {
 
     fn from_handle(handle: Handle<RateLimiter>) -> Self {
         let forecast = Mutex::new(Forecast::new(handle.instance().0));
-        let create = || Arc::new(Shared { requests: Requests::new(handle.clone()), forecast });
+        let create = || Arc::new(Shared { requests: Requests::new(handle.clone()), forecast, own_ids: Mutex::default() });
         let shared = handle.shared(Shared::handle, create);
         DistributedRateLimiter { shared, rate: None, call_id: None, keyed: None }
     }

@@ -4,7 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_resource::grant::{Denied, Refusal, Requests, Verdict, Wait};
+use atomix_resource::grant::{Denied, Refusal, Requests, Verdict, Wait, in_one_session};
 use atomix_resource::{Consistency, Handle, LocalTime, ResourceError};
 use futures_lite::future::yield_now;
 use parking_lot::Mutex;
@@ -26,7 +26,21 @@ const GRACE: Duration = Duration::from_secs(1);
 pub(super) struct Shared {
     pub(super) requests: Arc<Requests<RateLimiter>>,
     pub(super) forecast: Mutex<Forecast>,
+    pub(super) own_ids: Mutex<OwnIds>,
 }
+
+/// Whether the cluster can store an [`OwnId`] cheaply. Until the upgrade from 0.2.0 is finished, it would keep
+/// every single one for a minute.
+#[derive(Clone, Copy, Default)]
+pub(super) enum OwnIds {
+    #[default]
+    Unknown,
+    UnsupportedAt(LocalTime),
+    Supported,
+}
+
+/// How long the client assumes that an unfinished upgrade remains unfinished.
+const UPGRADE_RECHECK: Duration = Duration::from_secs(10);
 
 impl Shared {
     pub(super) fn handle(&self) -> &Handle<RateLimiter> {
@@ -123,10 +137,16 @@ impl Shared {
     }
 
     /// Sends a call that may wait, and sends it again in each new session. `patience` includes [`GRACE`].
-    pub(super) async fn wait_in_line(&self, mut call: Call, patience: Wait) -> Result<Ruling, Denied> {
+    pub(super) async fn wait_in_line(&self, mut call: Call, mut patience: Wait) -> Result<Ruling, Denied> {
+        let start = self.now();
         // The permits may be granted just as the session ends, so the servers must recognize the repetition.
-        let own = call.id.is_none().then(|| OwnId::new(&**self.handle().session())).flatten();
+        let needs_id = call.id.is_none();
+        let may_repeat = !needs_id || self.supports_own_ids(call).await;
+        let own = (needs_id && may_repeat).then(|| OwnId::new(&**self.handle().session())).flatten();
         call.id = call.id.or(own.as_ref().map(|own| own.id));
+        if let Wait::Milliseconds(left) = &mut patience {
+            *left = left.saturating_sub(milliseconds(self.now().since(start))).max(1);
+        }
         let attempt = |left, until| {
             let wait_ms = match left {
                 Wait::No => 0,
@@ -135,6 +155,25 @@ impl Shared {
             };
             self.requests.pass(&Acquire { call, wait_ms }, until)
         };
-        Ok(self.requests.keep_waiting(patience, attempt).await?.1)
+        let waiting = self.requests.keep_waiting(patience, attempt);
+        Ok(if may_repeat { waiting.await } else { Box::pin(in_one_session(waiting)).await }?.1)
+    }
+
+    /// Finds out by sending a query that arrived in the same release. Assumes `true` if there is no quick answer.
+    async fn supports_own_ids(&self, call: Call) -> bool {
+        let (known, now) = (*self.own_ids.lock(), self.now());
+        match known {
+            OwnIds::Supported => return true,
+            OwnIds::UnsupportedAt(time) if now.since(time) < UPGRADE_RECHECK => return false,
+            OwnIds::Unknown | OwnIds::UnsupportedAt(_) => {}
+        }
+        let read = self.handle().query(&PeekCall { call }, Consistency::Linearizable);
+        let known = match Box::pin(unless(self.handle().session().sleep_until(now + GRACE), read)).await {
+            Some(Ok(_)) => OwnIds::Supported,
+            Some(Err(ResourceError::NotUnderstood { .. })) => OwnIds::UnsupportedAt(now),
+            Some(Err(_)) | None => return true,
+        };
+        *self.own_ids.lock() = known;
+        matches!(known, OwnIds::Supported)
     }
 }

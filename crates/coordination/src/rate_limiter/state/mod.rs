@@ -225,10 +225,12 @@ impl RateLimiter {
     fn size_change(&self, measure: Measure, _: Caller, command: u16, body: &Bytes) -> Option<SizeChange> {
         let body = (command == Acquire::NUMBER).then_some(body)?;
         let Acquire { call, wait_ms } = postcard::from_bytes(body).ok()?;
+        let is_new = self.ledger.bucket(Buckets::PerPeriod, &call).is_none();
         let parts = [
-            (self.ledger.bucket(Buckets::PerPeriod, &call).is_none(), BUCKET_SIZE),
+            (is_new, BUCKET_SIZE),
             (call.id.is_some_and(|id| self.ledger.is_additional(id)), ID_SIZE),
-            (wait_ms > 0, (0, REQUESTS_PER_CALL * memory::REQUEST)),
+            // The number of waiting calls has its own limit.
+            (is_new && wait_ms > 0, (0, REQUESTS_PER_CALL * memory::REQUEST)),
         ];
         let added =
             parts.into_iter().filter(|(is_added, _)| *is_added).map(|(_, (bytes, memory))| match measure {
@@ -298,7 +300,7 @@ impl Answer<PeekCall> for RateLimiter {
         let mut standing = self.standing(Buckets::PerPeriod, &call, cx.time());
         // The calls that joined before the upgrade stay in the shared bucket's line until the next write.
         standing.queued += self.lines.cost(call.key);
-        Ruling { is_permitted: self.ledger.was_charged(call.id), standing: standing.hurried_by(call.rate) }
+        Ruling { is_permitted: self.ledger.was_charged(call.id), standing }
     }
 }
 

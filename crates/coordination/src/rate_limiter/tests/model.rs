@@ -147,7 +147,7 @@ fn a_rate_limiter_does_what_its_model_does() {
                     let Ruling { is_permitted, standing } = observer.ask(Peek { key, id });
                     assert_eq!(standing.queued, line.iter().map(|(_, call)| u128::from(call.cost)).sum());
                     assert_eq!(is_permitted, model.was_charged(call));
-                    assert!(is_old || observer.ask(PeekCall { call }).standing == standing.hurried_by(rate));
+                    assert!(is_old || observer.ask(PeekCall { call }).standing == standing);
                 }
                 "Advance" => {
                     let time = 1 + step.below(4);

@@ -73,6 +73,21 @@ fn a_higher_rate_applies_to_the_waiting_calls_but_a_lower_one_does_not() {
 }
 
 #[test]
+fn one_waiting_call_does_not_keep_the_old_rate_in_force() {
+    let loopback = loopback();
+    let old = open(&loopback, Rate::per_hour(1));
+    assert!(take(&old, "a", 1).is_permitted() && !take(&old, "a", 1).is_permitted());
+    let waiting = started(old.acquire("a", 1));
+    let new = old.with_rate(Rate::per_hour(60).with_burst(1));
+    let is_permitted = |_| {
+        loopback.advance(5 * SECOND);
+        take(&new, "a", 1).is_permitted()
+    };
+    assert!((0..30).any(is_permitted));
+    assert_eq!(ready(waiting), Ok(()));
+}
+
+#[test]
 fn a_client_that_remembers_a_rejection_still_passes_its_higher_rate_on() {
     let loopback = loopback();
     let old = open(&loopback, Rate::per_hour(1));

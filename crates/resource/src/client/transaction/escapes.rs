@@ -81,7 +81,7 @@ pub(crate) fn reject_escaping_write(
         format!(
             "not done: this write to {} is inside a transaction's closure but isn't part of that \
              transaction, so it would take effect even if the transaction failed; use `within`, or move the \
-             write out of the closure",
+             write out of the closure; a write through a different client is allowed after the first `within`",
             path.escape_debug()
         )
     })
