@@ -11,7 +11,7 @@ from uuid import uuid4
 import pydantic
 import pytest
 
-from atomix_client import Codec
+from atomix_client import Codec, NotDone
 from atomix_client._carry import Original
 from atomix_client._codec import codec_of
 from atomix_client._tagged import serialize, tag, untag
@@ -85,6 +85,23 @@ class Cash(TypedDict):
 
 class Renamed(pydantic.BaseModel):
     cents: int = pydantic.Field(0, validation_alias=pydantic.AliasChoices("cents", "price"))
+
+
+class Migrated(pydantic.BaseModel):
+    digits: str
+
+    @pydantic.model_validator(mode="before")
+    @classmethod
+    def convert(cls, data: Any) -> Any:
+        return {"digits": data["card"][2:]} if "card" in data else data
+
+
+class Sealed(pydantic.BaseModel):
+    cents: int
+
+    @pydantic.model_serializer
+    def seal(self) -> dict[str, Any]:
+        return {"cents": self.cents, "nonce": uuid4().hex}
 
 
 class Basket(pydantic.BaseModel):
@@ -167,7 +184,6 @@ DROPPED: list[tuple[Any, Any, Callable[[Any], Any], Any]] = [
     (Renamed, {"price": 0, "note": "a"}, lambda _: Renamed(cents=5), line(5, "a")),
     (list[Line], [A, B], lambda old: [Line(7), old[1]], [line(7), B]),
     (list[Line], [A], lambda old: [Line(1), *old], [line(1), A]),
-    (list[Line], [A, line(1, "b")], lambda _: [Line(1)], [line(1)]),
     (
         set[datetime],
         ["2027-01-01T00:00:00Z", "2026-01-01T00:00:00Z"],
@@ -176,7 +192,8 @@ DROPPED: list[tuple[Any, Any, Callable[[Any], Any], Any]] = [
     ),
     (None, {"limit": {"$f64": "inf"}}, lambda _: {"limit": None}, {"limit": None}),
     (dict[str, Line], {"x": A}, lambda old: {"x": Line(9), "y": old["x"]}, {"x": line(9), "y": A}),
-    (Order, {"finest": A}, lambda old: old, {"finest": A}),
+    (Order, {"finest": A}, lambda old: old, {"best": None, "by_user": {}, "finest": A}),
+    (Migrated, {"card": "1234", "note": "a"}, lambda old: old, {"digits": "34", "note": "a"}),
     (Doubled, line(1), in_place(lambda old: setattr(old, "cents", 5)), line(5)),
     (Doubled, line(1), in_place(lambda old: setattr(old, "twice", 5)), line(1) | {"twice": 5}),
 ]
@@ -185,6 +202,28 @@ DROPPED: list[tuple[Any, Any, Callable[[Any], Any], Any]] = [
 @pytest.mark.parametrize(("kind", "stored", "change", "expected"), KEPT + DROPPED)
 def test_an_update_writes(kind: Any, stored: Any, change: Callable[[Any], Any], expected: Any) -> None:
     assert updated(kind, stored, change) == expected
+
+
+AS_DICT = Codec[Any](dict, lambda data: {name: data[name] for name in ("cents", "iou") if name in data})
+UNCLEAR: list[tuple[Any, Any, Callable[[Any], Any]]] = [
+    (list[Line], [A, line(1, "b")], lambda _: [Line(1)]),
+    (list[Sealed], [A], lambda _: [Sealed(cents=1)]),
+    (set[Label], [{"name": "a", "note": 1}, {"name": "a", "note": 2}], lambda old: old),
+    (AS_DICT, A, lambda _: {"iou": 1}),
+]
+
+
+@pytest.mark.parametrize(("kind", "stored", "change"), UNCLEAR)
+def test_an_update_fails_if_a_field_has_no_certain_place(
+    kind: Any, stored: Any, change: Callable[[Any], Any]
+) -> None:
+    with pytest.raises(NotDone, match=r"'note'.*`put`"):
+        updated(kind, stored, change)
+
+
+def test_an_unstable_encoding_keeps_unknown_fields() -> None:
+    assert updated(Sealed, A, lambda _: Sealed(cents=5))["note"] == "a"
+    assert updated(list[Sealed], [A], lambda old: [Sealed(cents=5), *old])[1]["note"] == "a"
 
 
 def test_a_random_default_is_stored_beside_unknown_fields() -> None:

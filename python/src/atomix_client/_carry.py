@@ -3,20 +3,24 @@
 Decoding a value and encoding it again loses the fields that the handle's type doesn't know, and details such
 as nanoseconds or 32-bit floats. To restore them, we merge three versions: the *stored* JSON, the *known* part
 of it that survives the round trip, and the *new* value.
+
+A stored field is kept if the type ignores it when it reads the stored value, and the object around it is
+still there. If we can't tell whether an ignored field still has a place, the write fails.
 """
 
 import dataclasses
 import json
 from collections import Counter, defaultdict
-from collections.abc import Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
 from typing import Any, Generic, NamedTuple
 
 from ._annotations import reachable
-from ._codec import Codec, V, decoded
+from ._codec import Codec, V, allows_none, decoded, is_untyped
 from ._decoding import typed_dicts
 from ._encoding import name_of, plain
+from ._errors import NotDone
 from ._tagged import exact, fields_of, tag, untag, with_keys_of
 
 _Path = tuple[str | int, ...]
@@ -98,7 +102,8 @@ class Original(Generic[V]):
         """Where each of the application's objects was read from, by object ID."""
         self._present: set[int] = set()
         """The IDs of the objects in the new value."""
-        self._omits_defaults = True
+        self._carried: list[str] = []
+        """The names of the ignored fields that the new value has received."""
         self.earlier: Original[Any] | None = None
         """The previous read of the same entry, whose objects the application may write back instead."""
         self.value = self._decode(untag(stored), path, key)
@@ -134,12 +139,13 @@ class Original(Generic[V]):
         assert self._known
         self._present = present
         self._drop_derived_fields(new)
-        for omits_defaults in (True, False):
-            self._omits_defaults = omits_defaults
-            merged = self._merge(new, _Place(self._stored, self._known, ()))
-            # Whatever we restored must not change what the application itself reads.
-            if self._read_alike(untag(tag(merged)), new.data):
-                return merged
+        self._carried = []
+        merged = self._merge(new, _Place(self._stored, self._known, ()))
+        # Whatever we restored must not change what the application itself reads.
+        if self._read_alike(untag(tag(merged)), new.data):
+            return merged
+        if self._carried:
+            raise _undecided(self._carried[0])
         return new.data
 
     def _drop_derived_fields(self, new: _Node) -> None:
@@ -172,10 +178,7 @@ class Original(Generic[V]):
         if isinstance(new.data, dict):
             return with_keys_of(stored, self._merge_fields(place, new))
         if isinstance(stored, list) and isinstance(known.data, list) and isinstance(new.data, list):
-            items = _items(place)
-            olds = {at: it for at, it in items.items() if id(it.known.source) not in self._present}
-            news = [at for at, it in enumerate(new.items) if id(it.source) not in self._places]
-            same = dict(_equal_items(olds, news, known, new))
+            same = self._equal_items(place, new)
             return [self._merge(item, same.get(at)) for at, item in enumerate(new.items)]
         fields = fields_of(stored)
         is_bytes = isinstance(untag(stored), bytes)
@@ -190,9 +193,6 @@ class Original(Generic[V]):
     def _merge_fields(self, place: _Place, new: _Node) -> dict[str, Any]:
         stored, known, formers = fields_of(place.stored) or {}, place.known, _fields(place)
         fields = {name: self._merge(node, formers.get(name)) for name, node in new.fields.items()}
-        if _may_be_another_variant(known, new):
-            return fields
-        carried = {}
         for name, item in stored.items():
             if name in fields:
                 continue
@@ -200,25 +200,48 @@ class Original(Generic[V]):
                 with suppress(TypeError):
                     fields[name] = plain(new.assigned[name])
             elif name not in known.fields and (*place.path, name) in self._ignored_fields():
-                carried[name] = exact(item)
-        if carried and self._omits_defaults:
-            # A newer release may have renamed a field. Don't add its default under the former name.
-            for name in (fields.keys() & known.fields.keys()) - stored.keys():
-                if _text(known.data[name]) == _text(new.data[name]) and name not in self._random_fields:
-                    del fields[name]
-        return fields | carried
+                if _may_be_another_variant(known, new):
+                    raise _undecided(name)
+                fields[name] = exact(item)
+                self._carried.append(name)
+        return fields
+
+    def _equal_items(self, place: _Place, new: _Node) -> dict[int, _Place]:
+        """Finds the old item that each new one is a copy of, by index. Other items are found by identity."""
+        items = _items(place)
+        same: dict[int, _Place] = {}
+        equals: dict[str, tuple[list[_Place], list[int]]] = defaultdict(lambda: ([], []))
+        for old in items.values():
+            if id(old.known.source) not in self._present:
+                equals[_text(old.known.data)][0].append(old)
+        for index, item in enumerate(new.items):
+            if id(item.source) not in self._places:
+                equals[_text(item.data)][1].append(index)
+        has_new_item = not all(olds for olds, _ in equals.values())
+        unclear: set[_Path] = set()
+        for text, (olds, indexes) in equals.items():
+            are_alike = len({json.dumps(old.stored, sort_keys=True) for old in olds}) == 1
+            # An item with an unstable encoding looks like a new one even if it is unchanged.
+            may_be_unchanged = (
+                has_new_item and olds and olds[0].known.fields and text not in self._stable_parts
+            )
+            if len(indexes) == len(olds) or (are_alike and 0 < len(indexes) < len(olds)):
+                same.update(zip(indexes, olds, strict=False))
+            elif indexes or may_be_unchanged:
+                unclear.update(old.path for old in olds)
+        if len(items) < len(place.stored) and has_new_item:
+            traced = {old.path for old in items.values()}
+            unclear |= {(*place.path, at) for at in range(len(place.stored))} - traced
+        for path in self._ignored_fields() if unclear else ():
+            if path[: len(place.path) + 1] in unclear:
+                raise _undecided(str(path[-1]))
+        return same
 
     @cached_property
-    def _random_fields(self) -> set[str]:
-        """The names of the fields that differ between two reads, because their default does."""
-        assert self._known
+    def _stable_parts(self) -> set[str]:
+        """The texts of the objects in a second read. An object with a nonce or a random default isn't one."""
         again = _Node(self._read(untag(self._stored)), None, None, {})
-        return {
-            name
-            for first, second in zip(self._known.containers(), again.containers(), strict=False)
-            for name in first.fields.keys() & second.fields.keys()
-            if _text(first.data[name]) != _text(second.data[name])
-        }
+        return {_text(node.data) for node in again.containers()}
 
     def _ignored_fields(self) -> set[_Path]:
         """Returns the stored fields that the type ignores.
@@ -228,11 +251,8 @@ class Original(Generic[V]):
         """
         if self._ignored is None:
             assert self._known
-            paths: list[_Path] = [
-                (*path, name)
-                for stored, known, path in _places(_Place(self._stored, self._known, ()))
-                if isinstance(known.data, dict)
-                for name in (fields_of(stored) or {}).keys() - known.fields.keys()
+            paths = [
+                path for place in _places(_Place(self._stored, self._known, ())) for path in _missing(place)
             ]
             if not self._are_ignored(paths):
                 by_name = defaultdict(list)
@@ -260,6 +280,25 @@ class Original(Generic[V]):
             return _text(found) == _text(expected) or _agrees(found, expected, self._read(reference))
         except Exception:
             return False
+
+
+def apply_change(codec: Codec[V], old: Original[V] | None, change: Callable[[V | None], V]) -> tuple[V, bool]:
+    """Calls the function of an `update`. Returns its result, and whether there is anything to write."""
+    value = change(old.value if old else None)
+    is_harmless = old is None or old.value is None
+    if value is None and not (allows_none(codec) or (is_harmless and is_untyped(codec))):
+        raise TypeError(
+            "the function that you passed to `update` returned None: it must return the new value, even "
+            "if it modifies the old one in place (to store None, give the handle a type that allows it)"
+        )
+    return value, value is not None or old is not None
+
+
+def _undecided(name: str) -> NotDone:
+    return NotDone(
+        f"can't tell whether the new value should keep the unknown field {name[:200]!r}: use `put` or `set` "
+        "to replace the whole value"
+    )
 
 
 def _agrees(found: Any, first: Any, second: Any) -> bool:
@@ -317,6 +356,17 @@ def _places(place: _Place) -> Iterator[_Place]:
             yield from _places(part)
 
 
+def _missing(place: _Place) -> Iterator[_Path]:
+    """Yields the stored fields that an object's known part lacks, or those of a list's untraced items."""
+    stored, known, path = place
+    if isinstance(known.data, dict):
+        yield from ((*path, name) for name in (fields_of(stored) or {}).keys() - known.fields.keys())
+    elif isinstance(stored, list):
+        names = {name for item in known.items for name in item.fields}
+        for at in set(range(len(stored))) - set(_aligned(stored, known).values()):
+            yield from ((*path, at, name) for name in (fields_of(stored[at]) or {}).keys() - names)
+
+
 def _aligned(stored: list[Any], known: _Node) -> dict[int, int]:
     """Maps each known item to the position that it was read from. A set or a validator can reorder items."""
     if len(stored) != len(known.items):
@@ -337,19 +387,3 @@ def _aligned(stored: list[Any], known: _Node) -> dict[int, int]:
         return {index: index for index in range(len(stored))}
     places, repeats = {key: place for place, key in enumerate(old)}, Counter(old)
     return {index: places[key] for index, key in enumerate(new) if repeats[key] == 1}
-
-
-def _equal_items(
-    olds: dict[int, _Place], news: list[int], known: _Node, new: _Node
-) -> Iterator[tuple[int, _Place]]:
-    """Pairs the index of each new item with an equal old item, unless it could also be another one."""
-    is_unchanged = list(olds) == news and _text(known.data) == _text(new.data)
-    equals: dict[str, tuple[list[_Place], list[int]]] = defaultdict(lambda: ([], []))
-    for place in olds.values():
-        equals[_text(place.known.data)][0].append(place)
-    for index in news:
-        equals[_text(new.data[index])][1].append(index)
-    for places, indexes in equals.values():
-        are_alike = len({json.dumps(place.stored, sort_keys=True) for place in places}) == 1
-        if is_unchanged or (are_alike and len(indexes) <= len(places)):
-            yield from zip(indexes, places, strict=False)

@@ -97,19 +97,18 @@
 //! for an unknown variant that your type reads as its `#[serde(other)]` variant. Other writes, such as `put`
 //! and `replace_if`, store exactly the value that you pass.
 //!
-//! An unknown field may be a field that the newer release renamed with `#[serde(alias)]`. A struct with
-//! unknown fields therefore doesn't gain a field that wasn't stored, unless you change that field. If the
-//! older release does change a renamed field, both names are stored, and the newer release can't decode the
-//! entry until you overwrite it. To rename such a field, you should keep its stored name with
-//! `#[serde(rename)]`.
+//! A stored field is kept if your type ignores it when it reads the stored value, and the struct or variant
+//! around it is still there. A field that your type reads under an alias, or converts with `#[serde(from)]`,
+//! therefore isn't kept. An item of a list or set has no identity other than its content, so it loses its
+//! unknown fields if you change it. If you change items individually, you should store them in a map by their
+//! IDs.
 //!
-//! An unknown field belongs to the struct that contains it. If you remove that struct or change an enum to
-//! another variant, the field is removed too.
+//! If the client can't tell whether an unknown field still has its place, the write fails as *not done*, and
+//! the error names the field. You can then replace the whole value with `put`. For example, this happens if:
 //!
-//! An item of a list or set has no identity other than its content, so it loses its unknown fields if you
-//! change it. It also loses them if it could be confused with an equal item, unless you only append to the
-//! list. If you change items individually, you should store them in a map by their IDs. Items of a set
-//! also lose their unknown fields if they differ only in fields that decoding changes, such as renamed ones.
+//! - You remove one of two list items that differ only in their unknown fields.
+//! - A list item has a field that is encoded differently each time, so that the item always looks changed.
+//! - You change the variant of a flattened enum, whose fields are stored among those of its parent.
 //!
 //! # Fencing
 //!

@@ -56,7 +56,6 @@ mod deserializer;
 mod encoder;
 mod error;
 mod key;
-mod list_items;
 mod losses;
 pub(crate) mod opaque;
 pub(crate) mod outline;
@@ -67,7 +66,6 @@ pub(crate) mod stack;
 #[cfg(test)]
 mod tests;
 mod token;
-mod tree;
 mod unknown_fields;
 mod value;
 

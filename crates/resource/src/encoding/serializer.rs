@@ -9,7 +9,7 @@ use serde::ser::{self, Serialize, Serializer};
 
 use super::any::AS_WRITTEN;
 use super::error::{EncodingError, Result};
-use super::shape::{Observer, Role, Shape, write_type};
+use super::shape::{Observer, Role, write_type};
 use super::stack::{MAX_STACK_BYTES, StackBudget};
 use super::token::{DEPTH, Group, Integer, Token, Write};
 use super::value::Value;
@@ -140,7 +140,7 @@ impl<'a, F: Write> Encoder<'a, F> {
 impl<F: Write> Elements<'_, F> {
     fn with_role(mut self, role: Role) -> Self {
         if self.limits.has_labels {
-            self.observer.get_or_insert_default().shape.role = role;
+            self.observer.get_or_insert_default().role = role;
         }
         self
     }
@@ -174,7 +174,7 @@ impl<F: Write> Elements<'_, F> {
         }
         F::end(self.out, self.group, self.length);
         if let Some(observer) = &self.observer {
-            observer.shape.insert(self.out, self.group.start);
+            observer.insert(self.out, self.group.start);
         }
         if let Some(variant) = self.variant {
             F::end(self.out, variant, 1);
@@ -278,7 +278,7 @@ impl<'a, F: Write> Serializer for Encoder<'a, F> {
 
     fn serialize_unit_variant(self, _: &'static str, _: u32, name: &'static str) -> Result<()> {
         if self.limits.has_labels {
-            Shape::VARIANT.insert(self.out, self.out.len());
+            Role::Variant.insert(self.out, self.out.len());
         }
         self.serialize_str(name)
     }
@@ -331,7 +331,7 @@ impl<'a, F: Write> Serializer for Encoder<'a, F> {
     fn serialize_map(self, length: Option<usize>) -> Result<Elements<'a, F>> {
         let is_sorted = F::IS_KEY && !self.as_written;
         // Serde writes a struct with a flattened field as a map of unknown length.
-        let role = if length.is_some() { Role::Collection } else { Role::Fixed };
+        let role = if length.is_some() { Role::Collection } else { Role::Flattened };
         Ok(self.elements(true, length, is_sorted)?.with_role(role))
     }
 
@@ -439,6 +439,13 @@ macro_rules! structs {
                 // A struct's tags come before its other fields.
                 let may_be_tag = self.observer.as_ref().is_some_and(|it| it.tag_count + 1 == self.length);
                 self.tag_or_value(value, may_be_tag)
+            }
+
+            fn skip_field(&mut self, name: &'static str) -> Result<()> {
+                if let Some(observer) = &mut self.observer {
+                    observer.skipped.push(name);
+                }
+                Ok(())
             }
 
             fn end(self) -> Result<()> {

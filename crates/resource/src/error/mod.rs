@@ -70,8 +70,8 @@ pub enum ResourceError {
         /// The size of the largest reply that the server can send, in bytes.
         most: u64,
     },
-    /// A value could not be encoded, or could not be decoded again from its own encoding. Nothing was sent to
-    /// the cluster.
+    /// A value could not be encoded, or could not be decoded again from its own encoding, or it was unclear
+    /// whether it should keep an unknown field of the stored value. Nothing was sent to the cluster.
     Refused(EncodingError),
     /// Some events were dropped because they arrived faster than this client consumed them.
     Lagged,

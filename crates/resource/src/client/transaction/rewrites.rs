@@ -45,14 +45,13 @@ impl Draft {
             self.effects.iter_mut().find(|it| it.part.path() == path && it.part.encoded_key() == key);
         let Some((written, effect)) = written.zip(effect) else { return };
         let Some(rebuild) = &effect.rebuild else { return };
-        match rebuild(written.replacing(stored)) {
+        let whole = written.replacing(stored).map_err(EncodingError::not_sent);
+        match whole.and_then(|whole| rebuild(whole).map_err(EncodingError::of_operation)) {
             Ok(body) => {
                 self.bytes = self.bytes + body.len() - effect.call.body.len();
                 effect.call.body = body;
             }
-            Err(error) => {
-                self.error = Some(TransactionError::Failed(effect.part.clone(), error.of_operation()))
-            }
+            Err(error) => self.error = Some(TransactionError::Failed(effect.part.clone(), error)),
         }
     }
 }

@@ -4,6 +4,7 @@
 
 mod bytes;
 mod changes;
+mod generated_updates;
 mod keys;
 mod limits;
 mod secrets;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value as Json, json};
 
 use crate::encoding::{Any, Encoder, Original, decode_value, encode_value};
@@ -51,6 +51,32 @@ fn update<T: Serialize + DeserializeOwned>(stored: &Json, change: impl FnOnce(&m
     let written: Any = decode_value(&written(&encode_value(stored).unwrap(), change)).unwrap();
     assert_eq!(serde_json::to_value(&written).unwrap(), expected);
     assert_eq!(written.to_string().len(), expected.to_string().len(), "a key is repeated in {written}");
+}
+
+/// Asserts that the update fails, because it is unclear whether to keep `email`.
+#[track_caller]
+fn undecided<T: Serialize + DeserializeOwned>(stored: &Json, change: impl FnOnce(&mut T)) {
+    let stored = encode_value(stored).unwrap();
+    let mut value: T = decode_value(&stored).unwrap();
+    change(&mut value);
+    let outcome = Encoder::UNLIMITED.value_replacing::<T, T>(&value, Original::new::<T>(&stored).as_ref());
+    let error = outcome.unwrap_err().not_sent();
+    assert!(error.is_not_done() && error.to_string().contains("`email`; use `put`"), "{error}");
+}
+
+/// Encodes a number with a new nonce each time, as a cipher does.
+pub(super) mod sealed {
+    use super::*;
+
+    thread_local!(static NONCE: Cell<u32> = const { Cell::new(1) });
+
+    pub(in super::super) fn serialize<S: Serializer>(number: &u32, serializer: S) -> Result<S::Ok, S::Error> {
+        (NONCE.replace(NONCE.get() + 1), number).serialize(serializer)
+    }
+
+    pub(in super::super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {
+        Ok(<(u32, u32)>::deserialize(deserializer)?.1)
+    }
 }
 
 /// Returns a user as a newer release stores it.
@@ -161,36 +187,66 @@ fn a_renamed_field_is_not_duplicated_and_keeps_what_it_contains() {
     update(&stored, |it: &mut Renamed| it.lead = TWO, expected);
     update(&json!({"Old": user(1, "e")}), |it| *it = External::B(TWO), json!({"B": user(2, "e")}));
     // An unknown field that resembles a missing one isn't its old name.
-    let expected = json!({"aide": user(0, "a"), "deputy": TWO});
+    let expected = json!({"aide": user(0, "a"), "deputy": TWO, "lead": null});
     update(&json!({"aide": user(0, "a")}), |it: &mut Team| it.deputy = TWO, expected);
 }
 
 #[test]
-fn a_field_that_a_newer_release_renamed_is_not_duplicated() {
+fn a_field_with_its_default_is_stored_beside_unknown_fields() {
+    update(&json!({"due": 1}), |it: &mut RenamedScalar| it.age = 0, json!({"age": 0, "due": 1}));
+}
+
+#[test]
+fn a_field_that_decoding_converts_is_not_kept() {
     types! {
-        struct Old { n: u32, nick: Option<String>, #[serde(default)] rank: u32 }
-        struct New { n: u32, #[serde(alias = "nick")] name: Option<String> }
+        #[serde(from = "Layout")] struct Derived { digits: u64 }
+        #[serde(untagged)] enum Layout { New { digits: u64 }, Old { card: u64 } }
+        #[serde(from = "Json")] struct Handwritten { digits: u64 }
     }
-    let stored = json!({"n": 1, "name": "x"});
-    let new: New = decode_value(&written(&encode_value(&stored).unwrap(), |it: &mut Old| it.n += 1)).unwrap();
-    assert_eq!((new.n, new.name.as_deref()), (2, Some("x")));
-    update(&json!([stored]), |_: &mut Vec<Old>| (), json!([stored]));
-    // A field is still written if it was changed, if it was stored, or if its struct has nothing unknown.
-    update(&stored, |it: &mut Old| it.rank = 3, json!({"n": 1, "name": "x", "rank": 3}));
-    let full = json!({"n": 1, "nick": null, "rank": 0, "due": 1});
-    update(&full, |_: &mut Old| (), full.clone());
-    update(
-        &json!([{"n": 1}, stored]),
-        |_: &mut Vec<Old>| (),
-        json!([{"n": 1, "nick": null, "rank": 0}, stored]),
-    );
-    for years in [0, 1] {
-        update(
-            &json!({"years": years, "due": 1}),
-            |_: &mut RenamedScalar| (),
-            json!({"age": years, "due": 1}),
-        );
+    impl From<Layout> for Derived {
+        fn from((Layout::New { digits } | Layout::Old { card: digits }): Layout) -> Self {
+            Derived { digits: digits % 100 }
+        }
     }
+    impl From<Json> for Handwritten {
+        fn from(json: Json) -> Self {
+            Handwritten { digits: json["digits"].as_u64().or(json["card"].as_u64()).unwrap_or(0) % 100 }
+        }
+    }
+    // The second record ignores the field that the first one converts.
+    let stored = json!({"a": {"card": 1234, "due": 1}, "b": {"digits": 5, "card": 6}});
+    let expected = json!({"a": {"digits": 34, "due": 1}, "b": {"digits": 5, "card": 6}});
+    update(&stored, |_: &mut BTreeMap<String, Derived>| (), expected.clone());
+    update(&stored, |_: &mut BTreeMap<String, Handwritten>| (), expected);
+}
+
+#[test]
+fn a_struct_that_is_skipped_because_of_its_defaults_keeps_its_fields() {
+    types! {
+        struct Account { #[serde(default, skip_serializing_if = "is_default")] user: User }
+    }
+    fn is_default(user: &User) -> bool {
+        *user == User::default()
+    }
+    let account = |age| json!({"user": user(age, "e")});
+    update(&account(0), |_: &mut Account| (), account(0));
+    update(&account(0), |it: &mut Account| it.user = TWO, account(2));
+}
+
+#[test]
+fn an_update_fails_if_a_field_has_no_certain_place() {
+    types! {
+        struct Shaped { id: u32, #[serde(flatten)] shape: Internal }
+        struct Secret { #[serde(with = "sealed")] pin: u32 }
+    }
+    let stored = json!({"id": 1, "type": "A", "age": 1, "email": "e"});
+    undecided(&stored, |it: &mut Shaped| it.shape = Internal::B { age: 1 });
+    undecided(&json!([{"pin": [0, 1], "email": "e"}]), |_: &mut Vec<Secret>| ());
+    // Without unknown fields, or without any doubt, the same types cause no error.
+    let change = |it: &mut Shaped| it.shape = Internal::B { age: 1 };
+    update(&json!({"id": 1, "type": "A", "age": 1}), change, json!({"id": 1, "type": "B", "age": 1}));
+    written(&encode_value(&json!([{"pin": [0, 1]}])).unwrap(), |_: &mut Vec<Secret>| ());
+    update(&json!([{"pin": [0, 1], "email": "e"}]), |it: &mut Vec<Secret>| it.clear(), json!([]));
 }
 
 #[test]
@@ -201,9 +257,9 @@ fn the_items_of_a_set_never_get_each_others_fields() {
     }
     let item = |name: &str, age, team| json!({name: age, "team": team, "email": format!("{age}@")});
     let stored = json!([item("years", 2, 0), item("years", 1, 0), item("years", 3, 1)]);
-    let in_set = json!([{"age": 1, "team": 0}, {"age": 2, "team": 0}, item("age", 3, 1)]);
-    update(&stored, |_: &mut BTreeSet<Item>| (), in_set.clone());
-    update(&stored, |_: &mut HashSet<Item>| (), in_set);
+    undecided(&stored, |_: &mut BTreeSet<Item>| ());
+    undecided(&stored, |_: &mut HashSet<Item>| ());
+    update(&stored, |it: &mut BTreeSet<Item>| it.retain(|item| item.team == 1), json!([item("age", 3, 1)]));
     let in_list = json!([item("age", 2, 0), item("age", 1, 0), item("age", 3, 1)]);
     update(&stored, |_: &mut Vec<Item>| (), in_list);
 }
@@ -217,13 +273,15 @@ fn a_list_item_keeps_its_fields_only_if_it_is_the_same_item() {
     update(&list, |it: &mut List| _ = it.remove(0), json!([b, c]));
     update(&list, |it: &mut List| it.insert(0, User { age: 9 }), json!([{"age": 9}, a, b, c]));
     update(&list, |it: &mut List| it[1].age = 9, json!([a, {"age": 9}, c]));
-    update(&list, |it: &mut List| it[0] = TWO, json!([TWO, TWO, c]));
+    undecided(&list, |it: &mut List| it[0] = TWO);
     update(&list, |it: &mut [User; 3]| it.swap(0, 2), json!([c, b, a]));
     update(&json!([a]), |it: &mut List| it[0] = TWO, json!([TWO]));
 
     let twin = user(2, "twin");
     update(&json!([b, twin]), |it: &mut List| it.push(TWO), json!([b, twin, TWO]));
-    update(&json!([b, twin, c]), |it: &mut List| _ = it.remove(0), json!([TWO, c]));
+    update(&json!([c, b, twin]), |it: &mut List| _ = it.remove(0), json!([b, twin]));
+    undecided(&json!([b, twin, c]), |it: &mut List| _ = it.remove(0));
+    undecided(&json!([b, twin]), |_: &mut BTreeSet<User>| ());
     update(&json!([b, b, c]), |it: &mut List| _ = it.remove(0), json!([b, c]));
 
     // A set sorts its items when it is decoded.

@@ -1,47 +1,69 @@
 //! Decides which items of a list that is written back are the same as items of the stored list.
 //!
-//! The terms *stored*, *known* and *written* are explained in [`unknown_fields`](super::unknown_fields).
+//! The terms *stored*, *known* and *written* are explained in the [parent module](super).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::shape::hash;
 use super::tree::{Content, Node};
+use crate::encoding::shape::hash;
 
-/// Returns the stored, known and written form of each item that is certainly the same item.
-///
-/// That is the case if the application left the item unchanged, and it can't be confused with another item.
-/// Position alone proves nothing, because the application may have inserted, removed or sorted items.
+/// What became of a stored item that the application didn't clearly change or remove.
+pub(super) enum Fate<'a> {
+    /// The stored, known and written form of an unchanged item.
+    Unchanged([&'a Node<'a>; 3]),
+    /// The stored and known form of an item that may or may not be in the written list.
+    Unclear(&'a Node<'a>, &'a Node<'a>),
+    /// A stored item whose known form we can't identify.
+    Untraced(&'a Node<'a>),
+}
+
+/// Matches the items by their content. Position alone proves nothing, because the application may have
+/// inserted, removed or sorted items.
 ///
 /// `keeps_order` says whether decoding leaves the items in their stored order. It is only called if needed.
-pub(super) fn same_items<'a>(
+pub(super) fn fates<'a>(
     stored: &'a [Node<'a>],
     known: &'a [Node<'a>],
     written: &'a [Node<'a>],
     keeps_order: impl FnOnce() -> bool,
-) -> Vec<[&'a Node<'a>; 3]> {
-    let old = origins(stored, known, keeps_order).into_iter().zip(known);
+) -> Vec<Fate<'a>> {
+    let origins = origins(stored, known, keeps_order);
     let is_only_appended =
         known.len() <= written.len() && known.iter().zip(written).all(|(old, new)| old.digest == new.digest);
-    if is_only_appended {
-        return old.zip(written).filter_map(|((stored, known), new)| Some([stored?, known, new])).collect();
-    }
     // Group the items that look the same to the application.
     let mut groups = BTreeMap::<u64, (Vec<_>, Vec<_>)>::new();
-    for (stored, known) in old {
-        groups.entry(known.digest).or_default().0.push((stored, known));
+    for (origin, known) in origins.iter().zip(known) {
+        groups.entry(known.digest).or_default().0.push((*origin, known));
     }
-    for item in written {
+    for item in if is_only_appended { &written[..known.len()] } else { written } {
         groups.entry(item.digest).or_default().1.push(item);
     }
-    let mut same = Vec::new();
+    let has_new_item = groups.values().any(|(old, _)| old.is_empty());
+    let (mut fates, mut needs_origins) = (Vec::new(), false);
     for (old, new) in groups.into_values() {
-        let Some(&(Some(stored), known)) = old.first() else { continue };
-        let is_unambiguous = old.iter().all(|(other, _)| other.is_some_and(|it| it.digest == stored.digest));
-        if is_unambiguous && new.len() <= old.len() {
-            same.extend(new.into_iter().map(|new| [stored, known, new]));
+        // An item with an unstable encoding looks like a new one even if it is unchanged.
+        if new.is_empty() && (!has_new_item || old[0].1.is_stable()) {
+            continue;
+        }
+        let Some(old) = old.iter().map(|&(stored, known)| Some((stored?, known))).collect::<Option<Vec<_>>>()
+        else {
+            needs_origins = true;
+            continue;
+        };
+        let are_alike = old.iter().all(|(stored, _)| stored.digest == old[0].0.digest);
+        if new.len() == old.len() || are_alike && (1..old.len()).contains(&new.len()) {
+            fates.extend(
+                old.iter().zip(new).map(|(&(stored, known), new)| Fate::Unchanged([stored, known, new])),
+            );
+        } else {
+            fates.extend(old.iter().map(|&(stored, known)| Fate::Unclear(stored, known)));
         }
     }
-    same
+    if needs_origins {
+        let traced = BTreeSet::from_iter(origins.iter().flatten().map(|item| item.address()));
+        fates.extend(stored.iter().filter(|item| !traced.contains(&item.address())).map(Fate::Untraced));
+    }
+    fates
 }
 
 /// Returns the stored item that each known item was decoded from.

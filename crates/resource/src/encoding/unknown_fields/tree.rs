@@ -1,15 +1,23 @@
 //! An encoded value as a tree, which can be compared with other values and written again with edits.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ptr;
 
-use super::shape::{Shape, hash, read_type};
-use super::token::{DEPTH, Input, Integer, Read, Token, Write};
-use super::value::Value;
+use crate::encoding::shape::{Role, hash, read_skipped, read_type};
+use crate::encoding::token::{DEPTH, Input, Integer, Read, Token, Write};
+use crate::encoding::value::Value;
+
+/// The encoding of a name that no enum has a variant for.
+const NO_VARIANT: &[u8] = b"\xb1atomix no variant";
 
 /// A value, or a part of one.
 pub(super) struct Node<'a> {
-    pub(super) shape: Shape,
+    pub(super) role: Role,
+    /// The names of the fields that `skip_serializing_if` left out.
+    pub(super) skipped: Vec<u64>,
+    /// Whether the type encodes this node differently each time, as it does a nonce.
+    varies: Cell<bool>,
     /// A hash of the content. It ignores the order of a map's entries, because a flattened hash map is
     /// encoded in a different order each time.
     pub(super) digest: u64,
@@ -38,6 +46,8 @@ pub(super) struct Entry<'a> {
 pub(super) enum Edit<'a> {
     /// Adds an entry at the end of a map.
     Add { map: &'a Node<'a>, entry: &'a Entry<'a> },
+    /// Adds an entry at the start of a map.
+    AddFirst { map: &'a Node<'a>, entry: &'a Entry<'a> },
     /// Adds an entry at both the start and the end of a map.
     AddTwice { map: &'a Node<'a>, entry: &'a Entry<'a> },
     /// Removes an entry from a map.
@@ -46,16 +56,19 @@ pub(super) enum Edit<'a> {
     Reverse { list: &'a Node<'a> },
     /// Writes `new` in place of `old`.
     Replace { old: &'a Node<'a>, new: &'a Node<'a> },
+    /// Replaces a variant with one that no enum has.
+    Garble(&'a Node<'a>),
 }
 
 impl<'a> Node<'a> {
-    /// Parses a value that may have [labels](super::shape). Returns `None` if the bytes are invalid.
+    /// Parses a value that may have [labels](crate::encoding::shape). Returns `None` if the bytes are
+    /// invalid.
     pub(super) fn parse(bytes: &'a [u8]) -> Option<Self> {
         Self::read(&mut Input(bytes), DEPTH)
     }
 
     fn read(input: &mut Input<'a>, depth: u32) -> Option<Self> {
-        let shape = Shape::read(input)?;
+        let (skipped, role) = (read_skipped(input), Role::read(input)?);
         let start = input.0;
         let (digest, content) = match Value::token(input).ok()? {
             Token::List(length) => {
@@ -74,7 +87,81 @@ impl<'a> Node<'a> {
                 (hash(bytes), Content::Scalar(bytes))
             }
         };
-        Some(Node { shape, digest, content })
+        Some(Node { role, skipped, varies: Cell::new(false), digest, content })
+    }
+
+    /// Returns the text of a string, an integer or a boolean.
+    pub(super) fn text(&self) -> Option<String> {
+        let Content::Scalar(bytes) = self.content else { return None };
+        match Value::token(&mut Input(bytes)).ok()? {
+            Token::Text(text) => Some(text.into_owned()),
+            Token::Integer(Integer::Positive(number)) => Some(number.to_string()),
+            Token::Integer(Integer::Negative(number)) => Some(number.to_string()),
+            Token::Bool(flag) => Some(flag.to_string()),
+            _ => None,
+        }
+    }
+
+    pub(super) fn items(&self) -> &[Node<'a>] {
+        if let Content::List(items) = &self.content { items } else { &[] }
+    }
+
+    pub(super) fn entries(&self) -> &[Entry<'a>] {
+        if let Content::Map(entries) = &self.content { entries } else { &[] }
+    }
+
+    pub(super) fn by_name(&self) -> BTreeMap<u64, &Entry<'a>> {
+        self.entries().iter().map(|entry| (entry.name, entry)).collect()
+    }
+
+    pub(super) fn entries_not_in(&self, other: &Node<'_>) -> Vec<&Entry<'a>> {
+        let other = other.by_name();
+        self.entries().iter().filter(|entry| !other.contains_key(&entry.name)).collect()
+    }
+
+    /// Returns the entries at all depths, each with its map.
+    pub(super) fn all_entries(&self) -> Vec<(&Self, &Entry<'a>)> {
+        let own = self.entries().iter().map(|entry| (self, entry));
+        own.chain(self.parts().flat_map(Node::all_entries)).collect()
+    }
+
+    fn parts(&self) -> impl Iterator<Item = &Self> {
+        self.items().iter().chain(self.entries().iter().map(|entry| &entry.value))
+    }
+
+    /// Pairs the parts of two lists or maps. Returns `None` if they don't have the same parts.
+    fn pairs<'b>(&'b self, other: &'b Node<'b>) -> Option<Vec<(&'b Node<'b>, &'b Node<'b>)>> {
+        match (&self.content, &other.content) {
+            (Content::List(own), Content::List(other)) if own.len() == other.len() => {
+                Some(own.iter().zip(other).collect())
+            }
+            (Content::Map(own), Content::Map(entries)) if own.len() == entries.len() => {
+                let other = other.by_name();
+                own.iter().map(|entry| Some((&entry.value, &other.get(&entry.name)?.value))).collect()
+            }
+            _ => None,
+        }
+    }
+
+    /// Marks the parts that differ from `again`, which is another encoding of the same value, as unstable.
+    pub(super) fn mark_differences(&self, again: &Node<'_>) {
+        if self.digest != again.digest {
+            match self.pairs(again) {
+                Some(pairs) => pairs.into_iter().for_each(|(own, again)| own.mark_differences(again)),
+                None => self.varies.set(true),
+            }
+        }
+    }
+
+    pub(super) fn is_stable(&self) -> bool {
+        !self.varies.get() && self.parts().all(Node::is_stable)
+    }
+
+    /// Returns whether `other` differs only in the parts that are marked as unstable.
+    pub(super) fn matches(&self, other: &Node<'_>) -> bool {
+        self.digest == other.digest
+            || self.varies.get()
+            || self.pairs(other).is_some_and(|pairs| pairs.into_iter().all(|(own, other)| own.matches(other)))
     }
 
     /// Encodes the value without labels, and applies `edits` to it.
@@ -82,7 +169,9 @@ impl<'a> Node<'a> {
         let mut by_node = BTreeMap::<_, Vec<_>>::new();
         for edit in edits {
             let (Edit::Add { map: node, .. }
+            | Edit::AddFirst { map: node, .. }
             | Edit::AddTwice { map: node, .. }
+            | Edit::Garble(node)
             | Edit::Remove { map: node, .. }
             | Edit::Reverse { list: node }
             | Edit::Replace { old: node, .. }) = edit;
@@ -103,6 +192,8 @@ impl<'a> Node<'a> {
         for edit in edits.get(&self.address()).into_iter().flatten() {
             match *edit {
                 Edit::Replace { new, .. } => return new.write(edits, out),
+                Edit::Garble(_) => return out.extend_from_slice(NO_VARIANT),
+                Edit::AddFirst { entry, .. } => first.push(entry),
                 Edit::Remove { entry, .. } => _ = removed.insert(entry.name),
                 Edit::Reverse { .. } => is_reversed = true,
                 Edit::Add { entry, .. } => last.push(entry),
@@ -137,17 +228,7 @@ impl<'a> Node<'a> {
 impl<'a> Entry<'a> {
     fn read(input: &mut Input<'a>, depth: u32) -> Option<Self> {
         let key = Node::read(input, depth)?;
-        let token = match key.content {
-            Content::Scalar(bytes) => Value::token(&mut Input(bytes)).ok(),
-            _ => None,
-        };
-        let name = match token {
-            Some(Token::Text(text)) => hash(text),
-            Some(Token::Integer(Integer::Positive(number))) => hash(number.to_string()),
-            Some(Token::Integer(Integer::Negative(number))) => hash(number.to_string()),
-            Some(Token::Bool(flag)) => hash(flag.to_string()),
-            _ => key.digest,
-        };
+        let name = key.text().map_or(key.digest, hash);
         let place = read_type(input).unwrap_or(name);
         Some(Entry { name, place, key, value: Node::read(input, depth)? })
     }
