@@ -29,7 +29,7 @@ async fn each_change_once_and_in_order_through_two_leaders() {
     }
     written.remove("key").await.unwrap();
     let removed = changes.next().await.unwrap();
-    assert!(matches!(&removed, MapChange::Removed { old, .. } if *old == last), "{removed:?}");
+    assert!(matches!(&removed, MapChange::Removed { old: Some(old), .. } if *old == last), "{removed:?}");
 }
 
 /// More clients than the server's loop writes to itself.

@@ -133,7 +133,9 @@ fn line(change: &MapChange<Any, Any>, is_json: bool) -> String {
         MapChange::Updated { key, old, new } => {
             ("updated", Some(key), Some(&old.value), Some(&new.value), new.version)
         }
-        MapChange::Removed { key, old, version } => ("removed", Some(key), Some(&old.value), None, *version),
+        MapChange::Removed { key, old, version } => {
+            ("removed", Some(key), old.as_ref().map(|old| &old.value), None, *version)
+        }
         MapChange::Cleared { version } => ("cleared", None, None, None, *version),
     };
     let version = version.index();

@@ -127,7 +127,9 @@ impl Filled<'_> {
                 MapChange::Updated { key, old, new } => {
                     assert_eq!(copy.insert(key, new.value), Some(old.value))
                 }
-                MapChange::Removed { key, old, .. } => assert_eq!(copy.remove(&key), Some(old.value)),
+                MapChange::Removed { key, old, .. } => {
+                    assert_eq!(copy.remove(&key), Some(old.unwrap().value))
+                }
                 MapChange::Cleared { .. } => panic!("no program has cleared the map"),
             }
         }
@@ -160,7 +162,8 @@ impl Filled<'_> {
             self.map.remove(&key(number)).await?;
         }
         for number in 1..3 {
-            assert!(matches!(stream.next().await?, MapChange::Removed { old, .. } if old.value.id == number));
+            let change = stream.next().await?;
+            assert!(matches!(change, MapChange::Removed { old: Some(old), .. } if old.value.id == number));
         }
         let end = stream.next().await.expect_err("the stream has no room for a third change");
         if end != WatchEnd::Lagged {

@@ -45,8 +45,8 @@ pub enum MapChange<K, V> {
     Removed {
         /// The key that was removed.
         key: K,
-        /// The key's last value and its version.
-        old: Versioned<V>,
+        /// The key's last value and its version, or `None` if your application can't decode that value.
+        old: Option<Versioned<V>>,
         /// The version (entry number) at which the key was removed.
         version: Version,
     },
@@ -84,10 +84,12 @@ where
                 Err(end) => return Err(end),
             }
         }
-        MapEvent::Removed { key, old } => {
-            let (key, old) = read(encoding, &key, &old)?;
-            MapChange::Removed { key, old, version }
-        }
+        MapEvent::Removed { key, old } => match read(encoding, &key, &old) {
+            Ok((key, old)) => MapChange::Removed { key, old: Some(old), version },
+            Err(end) => {
+                MapChange::Removed { key: encoding.read_key(&key).map_err(|_| end)?, old: None, version }
+            }
+        },
         MapEvent::Cleared => MapChange::Cleared { version },
         MapEvent::Deleted => return Err(WatchEnd::Deleted),
     })

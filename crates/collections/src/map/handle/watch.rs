@@ -62,7 +62,7 @@ let mut changes = map.watch_key("a").await?.current_first();
 map.put("b", &2).await?;
 map.remove("a").await?;
 assert!(matches!(changes.next().await?, MapChange::Current { entry, .. } if entry.value == 1));
-assert!(matches!(changes.next().await?, MapChange::Removed { old, .. } if old.value == 1));
+assert!(matches!(changes.next().await?, MapChange::Removed { old: Some(old), .. } if old.value == 1));
 "#)]
     ///
     /// # Errors

@@ -63,7 +63,7 @@ impl Copy {
                 version
             }
             MapChange::Removed { key, old, version } => {
-                assert_eq!(self.held.remove(&key), Some(short(old)), "{key} is removed");
+                assert_eq!(self.held.remove(&key), Some(short(old.unwrap())), "{key} is removed");
                 version
             }
             MapChange::Cleared { version } => {

@@ -156,7 +156,7 @@ fn change(before: &Model, after: &Model, step: &Step, index: u64) -> Option<(Opt
     let change = match (before.get(&key).map(versioned), after.get(&key).map(versioned)) {
         (None, Some(entry)) => MapChange::Added { key, entry },
         (Some(old), Some(new)) => MapChange::Updated { key, old, new },
-        (Some(old), None) => MapChange::Removed { key, old, version },
+        (old @ Some(_), None) => MapChange::Removed { key, old, version },
         (None, None) => return None,
     };
     Some((Some(key), change))

@@ -130,7 +130,7 @@ fn follow(stream: &mut MapStream<u16, u16>, copy: &mut BTreeMap<u16, u16>) {
             MapChange::Updated { key, old, new } => {
                 assert_eq!(copy.insert(key, new.value), Some(old.value));
             }
-            MapChange::Removed { key, old, .. } => assert_eq!(copy.remove(&key), Some(old.value)),
+            MapChange::Removed { key, old, .. } => assert_eq!(copy.remove(&key), Some(old.unwrap().value)),
             MapChange::Cleared { .. } => copy.clear(),
         }
     }

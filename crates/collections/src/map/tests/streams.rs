@@ -149,3 +149,21 @@ fn a_resubscribing_stream_ends_with_a_client_that_does_not_recover() {
     loopback.expire(session.id());
     assert_eq!(items(&mut changes), ["SessionEnded"]);
 }
+
+#[test]
+fn an_unreadable_old_value_hides_no_change() {
+    let loopback = loopback();
+    let map: DistributedMap<u8, u8> = ready(DistributedMap::open(&loopback.session(), "/map")).unwrap();
+    let writer: DistributedMap<u16, u16> = ready(DistributedMap::open(&loopback.session(), "/map")).unwrap();
+    for key in [1, 2, 300] {
+        ready(writer.put(&key, &300)).unwrap();
+    }
+    let mut changes = ready(map.watch()).unwrap();
+    ready(writer.put(&1, &7)).unwrap();
+    assert!(matches!(ready(changes.next()), Ok(MapChange::Added { key: 1, entry }) if entry.value == 7));
+    ready(writer.remove(&2)).unwrap();
+    assert!(matches!(ready(changes.next()), Ok(MapChange::Removed { key: 2, old: None, .. })));
+    // A change can't be reported without its key.
+    ready(writer.remove(&300)).unwrap();
+    assert!(matches!(ready(changes.next()), Err(WatchEnd::Unreadable(_))));
+}

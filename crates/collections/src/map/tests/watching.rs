@@ -55,7 +55,7 @@ fn e5_every_change_after_a_registration_arrives_once_and_in_order() {
         Change::Updated { key: key(), old: entry(1, first), new: entry(2, second) },
         // The value is the same, but the version is new.
         Change::Updated { key: key(), old: entry(2, second), new: entry(2, second + 1) },
-        Change::Removed { key: key(), old: entry(2, second + 1), version: version(2) },
+        Change::Removed { key: key(), old: Some(entry(2, second + 1)), version: version(2) },
         Change::Added { key: "l".into(), entry: entry(4, second + 3) },
         Change::Cleared { version: version(4) },
     ];

@@ -64,7 +64,9 @@ fn event_of(change: MapChange<Any, Any>) -> Result<Event> {
         MapChange::Updated { key, old, new } => {
             ("updated", Some(key), Some(new.value), Some(old.value), new.version)
         }
-        MapChange::Removed { key, old, version } => ("removed", Some(key), None, Some(old.value), version),
+        MapChange::Removed { key, old, version } => {
+            ("removed", Some(key), None, old.map(|old| old.value), version)
+        }
         MapChange::Cleared { version } => ("cleared", None, None, None, version),
     };
     let [key, value, old] = [key, value, old].map(|any| any.map(Data));

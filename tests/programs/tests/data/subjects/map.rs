@@ -188,7 +188,7 @@ async fn next_change(stream: &mut MapStream<i64, Item>) -> Step<Change> {
     let (key, old, new) = match stream.next().await? {
         MapChange::Added { key, entry } => (key, None, Some(entry)),
         MapChange::Updated { key, old, new } => (key, Some(old), Some(new)),
-        MapChange::Removed { key, old, .. } => (key, Some(old), None),
+        MapChange::Removed { key, old, .. } => (key, old, None),
         MapChange::Cleared { .. } => return Ok(Change::Cleared),
         current @ MapChange::Current { .. } => panic!("a stream of changes returns {current:?}"),
     };

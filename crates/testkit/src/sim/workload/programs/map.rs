@@ -143,7 +143,7 @@ fn take<K: Ord, V: PartialEq + Debug>(
             (copy.insert(key, entry), None)
         }
         MapChange::Updated { key, old, new } => (copy.insert(key, new), Some(old)),
-        MapChange::Removed { key, old, .. } => (copy.remove(&key), Some(old)),
+        MapChange::Removed { key, old, .. } => (copy.remove(&key), old),
         MapChange::Cleared { .. } => {
             copy.clear();
             (None, None)
