@@ -153,6 +153,30 @@ async fn a_write_keeps_the_time_to_live_only_on_request() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_write_in_a_transaction_keeps_the_time_to_live_only_on_request() {
+    let world = World::new(1).await;
+    let http = &world.http;
+    for (write, ttl) in [
+        (r#""op": "map put", "path": "/m", "key": "k""#, "/v1/maps/ttl/m?key=k"),
+        (r#""op": "value set", "path": "/v""#, "/v1/values/ttl/v"),
+    ] {
+        for (options, hours) in [
+            (r#", "keep_ttl": true, "ttl": "1h""#, Some(1)),
+            (r#", "keep_ttl": true"#, Some(1)),
+            (r#", "keep_ttl": true, "ttl": "2h""#, Some(1)),
+            (r#", "keep_ttl": false, "ttl": "2h""#, Some(2)),
+            ("", None),
+        ] {
+            http.post("/v1/transactions", format!(r#"{{"then": [{{{write}, "value": 1{options}}}]}}"#))
+                .await
+                .ok();
+            let left = http.get(ttl).await.ok()["ttl_ms"].as_u64();
+            assert_eq!(left.map(|left| left.div_ceil(3_600_000)), hours, "{write}{options}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_number_adds_and_compares() {
     let world = World::new(1).await;
     let http = &world.http;

@@ -55,7 +55,7 @@ Operations for "read":
   queue length
 
 Operations for "then":
-  map put           key, value, [ttl]
+  map put           key, value, [ttl], [keep_ttl]
   map remove        key
   map clear
   set add           value, [ttl]
@@ -64,7 +64,7 @@ Operations for "then":
   multimap put      key, value, [ttl]
   multimap remove   key, value
   multimap clear
-  value set         value, [ttl]
+  value set         value, [ttl], [keep_ttl]
   value clear
   long set          value
   long add          value
@@ -79,7 +79,8 @@ Keys and values are JSON, so 5 is a number and "5" is a string. Other atomix com
 values as strings unless you run them with --json.
 
 The `equals` conditions ignore the order of an object's fields, and treat 1.0 as 1. The "ttl" and
-"delay" fields take a duration, such as "30s".
+"delay" fields take a duration, such as "30s". With "keep_ttl": true, an existing value keeps its
+expiration time, and "ttl" only applies to a new one.
 
 A path that has no resource counts as an empty resource. The command creates it temporarily, which
 needs the `write` permission even for a read.

@@ -14,11 +14,23 @@ use super::plan::{Operation, op};
 
 type Ttl = Option<Duration>;
 
+/// When a map entry or a value expires after a write.
+#[derive(Clone, Copy)]
+pub(super) struct Expiry {
+    ttl: Ttl,
+    /// Whether an existing one keeps its expiration time, in which case `ttl` only applies to a new one.
+    keeps_ttl: bool,
+}
+
+fn expiry(part: &Fields<'_>) -> Parsed<Expiry> {
+    Ok(Expiry { ttl: part.ttl()?, keeps_ttl: part.optional("keep_ttl", Fields::flag)? == Some(true) })
+}
+
 /// A function that returns an effect's result once the transaction has committed.
 pub(super) type DeferredAnswer = Box<dyn Fn() -> Result<Answer, TransactionError> + Send + Sync>;
 
 pub(super) enum Effect {
-    MapPut(Any, Any, Ttl),
+    MapPut(Any, Any, Expiry),
     MapRemove(Any),
     MapClear,
     SetAdd(Any, Ttl),
@@ -27,7 +39,7 @@ pub(super) enum Effect {
     MultiMapPut(Any, Any, Ttl),
     MultiMapRemove(Any, Any),
     MultiMapClear,
-    ValueSet(Any, Ttl),
+    ValueSet(Any, Expiry),
     ValueClear,
     LongSet(i64),
     LongAdd(i64),
@@ -43,8 +55,8 @@ pub(super) enum Effect {
 use Effect::*;
 
 pub(super) const EFFECTS: &[Operation<Effect>] = &[
-    op("map put", Kind::Map, &["key", "value", "ttl"], |part| {
-        Ok(MapPut(part.key()?, part.value()?, part.ttl()?))
+    op("map put", Kind::Map, &["key", "value", "ttl", "keep_ttl"], |part| {
+        Ok(MapPut(part.key()?, part.value()?, expiry(part)?))
     }),
     op("map remove", Kind::Map, &["key"], |part| part.key().map(MapRemove)),
     op("map clear", Kind::Map, &[], |_| Ok(MapClear)),
@@ -58,7 +70,9 @@ pub(super) const EFFECTS: &[Operation<Effect>] = &[
         Ok(MultiMapRemove(part.key()?, part.value()?))
     }),
     op("multimap clear", Kind::MultiMap, &[], |_| Ok(MultiMapClear)),
-    op("value set", Kind::Value, &["value", "ttl"], |part| Ok(ValueSet(part.value()?, part.ttl()?))),
+    op("value set", Kind::Value, &["value", "ttl", "keep_ttl"], |part| {
+        Ok(ValueSet(part.value()?, expiry(part)?))
+    }),
     op("value clear", Kind::Value, &[], |_| Ok(ValueClear)),
     op("long set", Kind::Long, &["value"], |part| part.number().map(LongSet)),
     op("long add", Kind::Long, &["value"], |part| part.number().map(LongAdd)),
@@ -133,8 +147,11 @@ impl Effect {
         let queue = || handles.queues[path].within(txn);
         let tasks = || handles.tasks[path].within(txn);
         match self {
-            MapPut(key, value, None) => _ = map().put(key, value),
-            MapPut(key, value, Some(ttl)) => _ = map().put_for(key, value, *ttl),
+            MapPut(key, value, Expiry { ttl, keeps_ttl }) => {
+                let map = &handles.maps[path];
+                let map = ttl.map_or_else(|| map.clone(), |ttl| map.with_ttl(ttl));
+                (if *keeps_ttl { map.keeping_ttl() } else { map }).within(txn).put(key, value);
+            }
             MapRemove(key) => _ = map().remove(key),
             MapClear => _ = map().clear(),
             SetAdd(value, None) => _ = set().add(value),
@@ -145,8 +162,11 @@ impl Effect {
             MultiMapPut(key, value, Some(ttl)) => _ = multimap().with_ttl(*ttl).within(txn).put(key, value),
             MultiMapRemove(key, value) => _ = multimap().within(txn).remove(key, value),
             MultiMapClear => _ = multimap().within(txn).clear(),
-            ValueSet(value, None) => _ = variable().set(value),
-            ValueSet(value, Some(ttl)) => _ = variable().set_for(value, *ttl),
+            ValueSet(value, Expiry { ttl, keeps_ttl }) => {
+                let variable = &handles.values[path];
+                let variable = ttl.map_or_else(|| variable.clone(), |ttl| variable.with_ttl(ttl));
+                (if *keeps_ttl { variable.keeping_ttl() } else { variable }).within(txn).set(value);
+            }
             ValueClear => _ = variable().clear(),
             LongSet(number) => _ = long().set(*number),
             QueuePush(item) => _ = queue().push(item),

@@ -1,12 +1,13 @@
-//! Tests which unknown fields survive a transaction.
+//! Tests which unknown fields survive a transaction, and how it updates an entry.
 
 use std::time::Duration;
 
 use atomix_coordination::DistributedLock;
-use atomix_resource::{Registry, Transaction};
+use atomix_resource::{Registry, Transaction, Ttl};
 use atomix_testkit::loopback::{Loopback, ready};
 use serde::{Deserialize, Serialize};
 
+use super::slow::Slow;
 use crate::{DistributedMap, register};
 
 #[derive(Serialize, Deserialize)]
@@ -75,4 +76,31 @@ fn the_fields_of_a_removed_entry_do_not_return() {
     let compared =
         still_blocked(|map, txn, _| _ = map.within(txn).require_value(&0, &ONE).remove(&0).put(&0, &TWO));
     assert_eq!(compared, [false, true]);
+}
+
+#[test]
+fn an_update_keeps_the_fields_and_the_ttl() {
+    const TTL: Duration = Duration::from_secs(9);
+    let loopback = Loopback::new(register(Registry::new()));
+    let new: DistributedMap<u8, New> = ready(DistributedMap::open(&loopback.session(), "/map")).unwrap();
+    for key in 0..4 {
+        ready(new.put_for(&key, &New { logins: 1, is_blocked: true }, TTL)).unwrap();
+    }
+    let slow = Slow::new(&loopback, false);
+    let old: DistributedMap<u8, Old> = slow.ready(DistributedMap::open(&slow.session(), "/map")).unwrap();
+    let log_in = |user: Option<Old>| Some(Old { logins: user.map_or(1, |user| user.logins + 1) });
+    let updates = Transaction::run(async |txn| {
+        let users = old.within(&txn);
+        // Both of these read the entry before either has written it.
+        futures_util::future::try_join(users.update(&0, log_in), users.update(&0, log_in)).await?;
+        old.with_ttl(2 * TTL).within(&txn).update(&1, log_in).await?;
+        users.update(&2, |_| None).await?;
+        users.update(&3, |_| None).await?;
+        users.update(&3, log_in).await
+    });
+    assert_eq!(slow.ready(updates).unwrap().unwrap().logins, 1);
+    let entry = |key| ready(new.get(&key)).unwrap().map(|user| (user.logins, user.is_blocked));
+    assert_eq!([0, 1, 2, 3].map(entry), [Some((3, true)), Some((2, true)), None, Some((1, false))]);
+    let ttls = [Ttl::Remaining(TTL), Ttl::Remaining(2 * TTL), Ttl::Absent, Ttl::Unlimited];
+    assert_eq!([0, 1, 2, 3].map(|key| ready(new.ttl(&key)).unwrap()), ttls);
 }

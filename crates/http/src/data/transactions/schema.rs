@@ -49,7 +49,8 @@ fn part(form: &Form) -> ObjectBuilder {
         part = part.property(name, field(form.name, name));
         let names_a_task = form.name.starts_with("tasks") && ["key", "id"].contains(&name);
         if !names_a_task
-            && !["ttl", "delay", "priority", "prefix", "rerun", "group", "headers"].contains(&name)
+            && !["ttl", "keep_ttl", "delay", "priority", "prefix", "rerun", "group", "headers"]
+                .contains(&name)
         {
             part = part.required(name);
         }
@@ -73,6 +74,9 @@ fn field(operation: &str, name: &str) -> ObjectBuilder {
             of_type(Type::String).pattern(Some("^ *[0-9]+ *(ms|s|m|h|d) *$")).examples(["30s"])
         }
         "prefix" => of_type(Type::String),
+        "keep_ttl" => of_type(Type::Boolean).description(Some(
+            "Keeps the expiration time of an existing value, in which case `ttl` only applies to a new one.",
+        )),
         "rerun" => of_type(Type::Boolean),
         "headers" => of_type(Type::Object).additional_properties(Some(of_type(Type::String))),
         "key" | "group" if operation.starts_with("tasks") => of_type(Type::String).min_length(Some(1)),

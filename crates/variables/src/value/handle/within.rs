@@ -38,7 +38,7 @@ struct Written {
 impl<T: Serialize + DeserializeOwned> ValueWithin<'_, T> {
     /// Returns the current value, or `None` if no value is set.
     pub fn get(&self) -> impl Future<Output = Result<Option<T>, TransactionError>> + Send + use<T> {
-        let written = self.scope.local(|written: &mut Option<Written>| Some(written.clone()?.value));
+        let written = self.written();
         let stored = written.is_none().then(|| self.read_stored("get"));
         async move {
             match stored {
@@ -47,6 +47,11 @@ impl<T: Serialize + DeserializeOwned> ValueWithin<'_, T> {
                     .map_err(|error| ResourceError::with_effect_of(&error))?),
             }
         }
+    }
+
+    /// Returns the result of the transaction's latest write to the value, if it has made one.
+    fn written(&self) -> Option<Option<Bytes>> {
+        self.scope.local(|written: &mut Option<Written>| Some(written.clone()?.value))
     }
 
     /// Returns the value and version from before the transaction, ignoring the transaction's own writes.
@@ -102,7 +107,8 @@ impl<T: Serialize + DeserializeOwned> ValueWithin<'_, T> {
     /// If the transaction has read the value or requires it to equal another, and hasn't cleared it, the
     /// value keeps any fields that `T` doesn't have.
     ///
-    /// Its TTL is replaced, as it is by [`DistributedValue::set`].
+    /// Its TTL is replaced, as it is by [`DistributedValue::set`]. To keep the TTL, use
+    /// [`update`](Self::update).
     pub fn set<Q>(&self, value: &Q) -> &Self
     where
         T: Borrow<Q>,
@@ -118,6 +124,33 @@ impl<T: Serialize + DeserializeOwned> ValueWithin<'_, T> {
         Q: Serialize + ?Sized,
     {
         self.write("set_for", self.encode(value), Lifetime::of(ttl))
+    }
+
+    /// Reads the value, and stores the result of `change` when the transaction commits. Returns that result.
+    ///
+    /// `change` receives the current value, or `None` if no value is set. It returns the value to store, or
+    /// `None` to remove the value. As with [`DistributedValue::update`], the value keeps its expiry time and
+    /// any fields that `T` doesn't have.
+    ///
+    /// Unlike `set`, this method does nothing until you await it.
+    ///
+    /// # Errors
+    /// Fails for the same reasons as [`get`](Self::get). If the new value can't be stored, the commit fails.
+    pub async fn update(
+        &self,
+        change: impl FnOnce(Option<T>) -> Option<T>,
+    ) -> Result<Option<T>, TransactionError> {
+        let mut old = self.get().await?;
+        // A concurrent update in the same transaction may have written the value while we were reading it.
+        if self.written().is_some() {
+            old = self.get().await?;
+        }
+        let new = change(old);
+        match &new {
+            Some(new) => self.write("update", self.encode(new), self.value.lifetime.for_update()),
+            None => self.clear(),
+        };
+        Ok(new)
     }
 
     /// Removes the value when the transaction commits.

@@ -99,6 +99,10 @@ pub(super) fn map() -> Table {
         MapWithin {
             writes put: commit!(map => put(&x.key(), &x.value()));
             writes put_for: commit!(map => put_for(&x.key(), &x.value(), x.time()));
+            writes update: {
+                let change = |_| Some(x.value());
+                Transaction::run(async |txn| map.within(&txn).update(&x.key(), change).await).await?
+            };
             writes remove: commit!(map => remove(&x.key()));
             writes clear: commit!(map => clear());
             calls require_absent: commit!(map => require_absent(&x.new_key()));
@@ -237,6 +241,9 @@ pub(super) fn value() -> Table {
         ValueWithin {
             writes set: commit!(value => set(&x.value()));
             writes set_for: commit!(value => set_for(&x.value(), x.time()));
+            writes update: {
+                Transaction::run(async |txn| value.within(&txn).update(|_| Some(x.value())).await).await?
+            };
             writes clear: commit!(value => clear());
             calls require_absent: { value.clear().await?; commit!(value => require_absent()) };
             calls require_value: commit!(value => require_value(&x.old()));

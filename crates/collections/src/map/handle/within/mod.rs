@@ -1,6 +1,7 @@
 //! Reading and writing a map as part of a transaction.
 
 mod backend;
+mod update;
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -318,7 +319,8 @@ where
     ///
     /// If the transaction has read the entry or requires its value, and hasn't removed it, the entry keeps
     /// its [unknown fields](crate::map#unknown-fields). Its TTL is replaced, as it is by
-    /// [`DistributedMap::put`].
+    /// [`DistributedMap::put`]. To keep the TTL, use [`update`](Self::update). To drop the unknown fields,
+    /// call [`remove`](Self::remove) first.
     pub fn put<Q, W>(&self, key: &Q, value: &W) -> &Self
     where
         K: Borrow<Q>,
@@ -377,8 +379,17 @@ where
         Q: Serialize + ?Sized,
         W: Serialize + ?Sized,
     {
-        let Lifetime { keep_ms, keeps_deadline } = ttl.map_or(self.map.lifetime, Lifetime::of);
-        self.add(method, self.encode_entry(key, value), |(key, value)| {
+        self.write(method, self.encode_entry(key, value), when, ttl.map_or(self.map.lifetime, Lifetime::of))
+    }
+
+    fn write(
+        &self,
+        method: &'static str,
+        entry: Result<(Bytes, Bytes), ResourceError>,
+        when: When,
+        Lifetime { keep_ms, keeps_deadline }: Lifetime,
+    ) -> &Self {
+        self.add(method, entry, |(key, value)| {
             let write = Write { key, value: Some(value), when, keep_ms };
             self.backend.write(method, self.map.fence, write, keeps_deadline);
         })
