@@ -6,7 +6,7 @@
 //! first-served queues:
 //!
 //! - Updates from the same client wait for each other inside that client (see [`Updates`]). The updates of
-//!   maps and values that wait together share one read and one write.
+//!   maps and values that wait together share one read, and submit their writes together.
 //! - An update whose write failed asks the servers for a reservation (see [`Reservations`]). While a key has
 //!   reservations, reads by other updates report that, and those updates ask for a reservation too.
 //!

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use atomix::{Atomix, Cluster, MapError, Transaction, Ttl};
 use serde::{Deserialize, Serialize};
+use tokio::try_join;
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
@@ -34,6 +35,8 @@ fn newer() -> NewerUser {
 const CASES: &[(&str, bool, Option<u64>)] = &[
     ("update", true, Some(1)),
     ("update with a TTL", true, Some(2)),
+    ("update in a transaction", true, Some(1)),
+    ("concurrent updates", true, Some(1)),
     ("compare values", true, None),
     ("compare versions", false, None),
     ("overwrite", false, None),
@@ -81,6 +84,8 @@ async fn write_map(atomix: &Atomix, case: &str) -> Outcome<(Option<NewerUser>, T
     match case {
         "update" => _ = old.update(&0, |_| Some(NEXT)).await?,
         "update with a TTL" => _ = old.with_ttl(2 * HOUR).update(&0, |_| Some(NEXT)).await?,
+        "update in a transaction" => _ = within.update(&0, |_| Some(NEXT)).await?,
+        "concurrent updates" => _ = try_join!(old.update(&0, |_| Some(OLD)), old.update(&0, |_| Some(NEXT)))?,
         "compare values" => assert!(old.replace_value(&0, &OLD, &NEXT).await?),
         "compare versions" => assert!(old.replace_if(&0, version, &NEXT).await?.is_some()),
         "overwrite" => _ = old.put(&0, &NEXT).await?,
@@ -106,8 +111,8 @@ async fn write_map(atomix: &Atomix, case: &str) -> Outcome<(Option<NewerUser>, T
     }
     if case.starts_with("transaction") {
         within.put(&0, &NEXT);
-        txn.commit().await?;
     }
+    txn.commit().await?;
     Ok((new.get(&0).await?, new.ttl(&0).await?))
 }
 
@@ -121,6 +126,8 @@ async fn write_value(atomix: &Atomix, case: &str) -> Outcome<(Option<NewerUser>,
     match case {
         "update" => _ = old.update(|_| Some(NEXT)).await?,
         "update with a TTL" => _ = old.with_ttl(2 * HOUR).update(|_| Some(NEXT)).await?,
+        "update in a transaction" => _ = within.update(|_| Some(NEXT)).await?,
+        "concurrent updates" => _ = try_join!(old.update(|_| Some(OLD)), old.update(|_| Some(NEXT)))?,
         "compare values" => assert!(old.compare_and_set(Some(&OLD), Some(&NEXT)).await?),
         "compare versions" => assert!(old.replace_if(version, &NEXT).await?.is_some()),
         "overwrite" => old.set(&NEXT).await?,
@@ -137,9 +144,22 @@ async fn write_value(atomix: &Atomix, case: &str) -> Outcome<(Option<NewerUser>,
     }
     if case.starts_with("transaction") {
         within.set(&NEXT);
-        txn.commit().await?;
     }
+    txn.commit().await?;
     Ok((new.get().await?, new.ttl().await?))
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_watch_of_a_value_sees_every_update() -> Outcome {
+    let cluster = Cluster::dev(1).await?;
+    let count = cluster.client().await?.value::<u32>("/count").await?;
+    let mut values = count.watch().await?;
+    let add = || count.update(|count| Some(count.unwrap_or(0) + 1));
+    try_join!(add(), add(), add())?;
+    for expected in [None, Some(1), Some(2), Some(3)] {
+        assert_eq!(values.next().await?, expected);
+    }
+    Ok(())
 }
 
 #[tokio::test(start_paused = true)]

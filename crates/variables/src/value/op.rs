@@ -32,6 +32,9 @@ operations! {
         /// Releases a reservation that was requested with [`Reserve`]. Both commands must be sent through
         /// the same resource instance.
         11: EndReservation(reservation: Sequence) -> () [frees],
+        /// Writes the value like [`Set`], or like [`SetKeeping`] if `keeps_deadline` is set, provided that
+        /// the current value is `previous`. Returns whether it was.
+        15: Swap(previous: Bytes, value: Option<Bytes>, keep_ms: Option<u64>, keeps_deadline: bool) -> bool,
     }
     queries {
         /// Returns the current value and its version, if a value is set.
@@ -39,7 +42,7 @@ operations! {
         /// Returns the current value, and whether any caller holds a reservation to update it.
         12: GetToUpdate() -> (Option<Held>, bool),
     }
-    fenced { 5: Set, 13: SetKeeping, 14: Renew }
+    fenced { 5: Set, 13: SetKeeping, 14: Renew, 16: Swap }
     close { 6 }
 }
 

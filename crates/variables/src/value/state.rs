@@ -11,15 +11,15 @@ use atomix_resource::idempotency::changed_reply;
 use atomix_resource::parts::{Deadlines, Watchers};
 use atomix_resource::reservations::{Reservable, Reservation, Reservations};
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Hooks, Measure,
+    Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Hooks, Index, Measure,
     Participants, QueryContext, Resource, SessionId, SizeChange, Slice, StateSize, TimerId, Ttl, decode_as,
     memory,
 };
 use serde::{Deserialize, Serialize};
 
 use super::op::{
-    EndReservation, Get, GetToUpdate, Held, Renew, Reserve, Set, SetKeeping, TimeLeft, Unwatch, ValueEvent,
-    ValueOperations, Watch, When, Written,
+    EndReservation, Get, GetToUpdate, Held, Renew, Reserve, Set, SetKeeping, Swap, TimeLeft, Unwatch,
+    ValueEvent, ValueOperations, Watch, When, Written,
 };
 
 /// The replicated state of a value, including its expiry time and its watches.
@@ -108,10 +108,12 @@ impl Value {
 
     fn size_change(&self, _: Measure, _: Caller, command: u16, body: &Bytes) -> Option<SizeChange> {
         let (value, when) = written_by(command, body)?;
+        let is_done =
+            decode_as::<Swap>(command, body).map_or(self.meets(when), |swap| self.has(&swap.previous));
         let after = value.map_or(0, |value| value.len());
         let before = self.held.as_ref().map_or(0, |held| held.value.len());
         // A write whose condition fails frees no space, so don't report that the value shrinks.
-        let before = if self.meets(when) { before } else { before.min(after) };
+        let before = if is_done { before } else { before.min(after) };
         Some(SizeChange { key: Bytes::new(), before, after })
     }
 
@@ -143,11 +145,12 @@ impl Value {
     }
 }
 
-/// Decodes a `Set` or `SetKeeping` command, and returns its value and condition. Returns `None` for any other
-/// command.
+/// Decodes a `Set`, `SetKeeping` or `Swap` command, and returns its value and condition. The condition of a
+/// `Swap` stands for some particular version. Returns `None` for any other command.
 fn written_by(command: u16, body: &Bytes) -> Option<(Option<Bytes>, When)> {
     let set = decode_as::<Set>(command, body).map(|set| (set.value, set.when));
     set.or_else(|| decode_as::<SetKeeping>(command, body).map(|set| (set.value, set.when)))
+        .or_else(|| decode_as::<Swap>(command, body).map(|swap| (swap.value, When::Version(Index::ZERO))))
 }
 
 impl Guarded for Value {
@@ -169,6 +172,10 @@ impl Value {
             // A different version means that the value was written again after the client read it.
             When::Version(version) => self.held.as_ref().is_some_and(|held| held.version == version),
         }
+    }
+
+    fn has(&self, value: &Bytes) -> bool {
+        self.held.as_ref().is_some_and(|held| held.value == value)
     }
 
     fn replace(&mut self, cx: &mut Context<'_>, value: Option<Bytes>) -> Option<Held> {
@@ -216,6 +223,15 @@ impl Apply<SetKeeping> for Value {
     ) -> Written {
         let replaces = value.is_some() && self.held.is_some();
         self.set(cx, Set { value, when, keep_ms }, replaces)
+    }
+}
+
+impl Apply<Swap> for Value {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, swap: Swap) -> bool {
+        let Swap { previous, value, keep_ms, keeps_deadline } = swap;
+        let keeps_deadline = keeps_deadline && value.is_some();
+        self.has(&previous)
+            && self.set(cx, Set { value, when: When::Always, keep_ms }, keeps_deadline).is_done
     }
 }
 

@@ -100,6 +100,16 @@ impl Model {
             "Set" | "SetKeeping" | "Fenced<Set>" | "Fenced<SetKeeping>" => {
                 self.write(client, step, new, keep_ms)
             }
+            "Swap" | "Fenced<Swap>" => {
+                let old = step.pick(&[Some(0), self.value]).or(Some(1));
+                let (previous, keeps_deadline) = (encoded(old).unwrap(), step.one_in(2));
+                let swap = Swap { previous, value: encoded(new), keep_ms, keeps_deadline };
+                let Some(is_done) = client.run_as(step, &mut self.greatest_token, swap) else { return };
+                assert_eq!(is_done, old == self.value);
+                if is_done {
+                    self.set(new, keep_ms, keeps_deadline);
+                }
+            }
             "Renew" | "Fenced<Renew>" => {
                 let exists = match keep_ms {
                     _ if step.is_fenced() => client.run_as(step, &mut self.greatest_token, Renew { keep_ms }),
@@ -245,6 +255,8 @@ fn released_operations_never_change() {
         GetToUpdate {},
     );
     assert_eq!(postcard::to_allocvec(&asked).unwrap(), b"\x01\x01v\x00\x01\x01\x01\xac\x02\x07");
+    let swap = Swap { previous: value.clone(), value: None, keep_ms: Some(1), keeps_deadline: true };
+    assert_eq!(postcard::to_allocvec(&swap).unwrap(), b"\x01v\x00\x01\x01\x01");
     let reply = Written { is_done: true, before: Some(Held { value: value.clone(), version: Index(300) }) };
     assert_eq!(postcard::to_allocvec(&reply).unwrap(), b"\x01\x01\x01v\xac\x02");
     let events = (ValueEvent::Value(Some(value)), ValueEvent::Deleted);

@@ -77,19 +77,24 @@ async fn updates_of_many_tasks_in_one_client_need_one_attempt() -> Result {
 }
 
 /// One user floods two instances, which count the calls with `update` and admit the first 100. Each instance
-/// has many calls in progress, and must not pay a read and a write for every one of them.
+/// has many calls in progress, and must neither waste many attempts nor hide a count from the watches.
 #[tokio::test]
-async fn a_flood_of_updates_needs_few_writes() -> Result {
+async fn a_flood_of_updates_needs_few_attempts_and_watches_see_them_all() -> Result {
     let cluster = atomix_sim::cluster(1).await?;
     let instances = clients(&cluster, 2).await?;
     let mut counts = instances[0].map::<u8, u32>("/calls").await?.watch().await?;
     let mut totals = instances[0].value::<u32>("/total").await?.watch().await?;
-    let mut callers = JoinSet::new();
+    let (mut callers, attempts) = (JoinSet::new(), Arc::new(AtomicU32::new(0)));
     for instance in &instances {
         let calls = instance.map::<u8, u32>("/calls").await?.with_ttl(600 * SECOND).keeping_ttl();
         let total = instance.value::<u32>("/total").await?;
         for (calls, total) in vec![(calls, total); 100] {
+            let attempts = attempts.clone();
             callers.spawn(async move {
+                let raise = |count| {
+                    attempts.fetch_add(1, Relaxed);
+                    raise(count)
+                };
                 let mut results = Vec::new();
                 for _ in 0..5 {
                     results
@@ -104,19 +109,22 @@ async fn a_flood_of_updates_needs_few_writes() -> Result {
         results.sort();
         assert_eq!(results, Vec::from_iter((1..=1_000).map(Some)), "each call gets a count of its own");
     }
-    let mut writes = [0; 2];
-    while !matches!(counts.next().await?, MapChange::Updated { new, .. } if new.value == 1_000) {
-        writes[0] += 1;
+    assert!(attempts.load(Relaxed) <= 3 * 2_000, "{attempts:?} attempts");
+    assert_eq!(totals.next().await?, None);
+    let mut last = None;
+    for count in 1..=1_000 {
+        let (MapChange::Added { entry, .. } | MapChange::Updated { new: entry, .. }) = counts.next().await?
+        else {
+            panic!("the count was removed");
+        };
+        assert_eq!((entry.value, totals.next().await?), (count, Some(count)));
+        assert!(last.replace(entry.version) < Some(entry.version), "each write has its own version");
     }
-    while totals.next().await? != Some(1_000) {
-        writes[1] += 1;
-    }
-    assert!(writes.iter().all(|writes| *writes < 100), "{writes:?} writes");
     Ok(())
 }
 
 #[tokio::test]
-async fn updates_that_share_a_write_share_its_unknown_outcome() -> Result {
+async fn updates_that_are_submitted_together_all_have_an_unknown_outcome() -> Result {
     let mut cluster = atomix_sim::cluster(1).await?;
     let map = cluster.client().await?.map::<u8, u32>("/map").await?;
     let runs = AtomicU32::new(0);

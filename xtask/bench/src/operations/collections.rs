@@ -37,6 +37,9 @@ fn table(stage: Stage, size: u32, kind: &'static str) -> Scene {
     scene.command(20, "Fenced<WriteKeeping>", me, (fence, &write)).gives((FIRST, FIRST, true));
     scene.command(22, "Set", me, (&it, value(0), HOUR)).gives(FIRST);
     scene.command(23, "Fenced<Set>", me, (fence, &it, value(0), HOUR)).gives((FIRST, FIRST));
+    let swap = (&it, value(count / 2), Some(value(0)), HOUR, true);
+    scene.command(25, "Swap", me, &swap).gives(true);
+    scene.command(26, "Fenced<Swap>", me, (fence, &swap)).gives((FIRST, true));
     scene.command(2, "Clear", me, ());
     scene.command(11, "Fenced<Clear>", me, fence).gives(FIRST);
     scene.command(3, "RemoveRange", me, &span).gives(100_u8);

@@ -32,6 +32,9 @@ fn variable(stage: Stage, size: u32) -> Scene {
     scene.command(5, "Fenced<Set>", me, (fence, set(1))).gives((FIRST, true));
     scene.command(7, "SetKeeping", me, set(1)).gives(true);
     scene.command(13, "Fenced<SetKeeping>", me, (fence, set(1))).gives((FIRST, true));
+    let swap = (value(0), Some(value(1)), NONE, true);
+    scene.command(15, "Swap", me, &swap).gives(true);
+    scene.command(16, "Fenced<Swap>", me, (fence, &swap)).gives((FIRST, true));
     scene.command(8, "Renew", me, hour).gives(true);
     scene.command(14, "Fenced<Renew>", me, (fence, hour)).gives((FIRST, true));
     scene.command(2, "Watch", me, ()).gives(SOME);

@@ -17,7 +17,7 @@ use super::{DistributedMap, example};
 use crate::map::Version;
 use crate::map::error::{MapError, read_entry};
 use crate::map::table::When;
-use crate::map::table::op::Entry;
+use crate::map::table::op::{Entry, Get, Swap, Write, WriteKeeping};
 
 /// # Updating a value
 ///
@@ -30,10 +30,10 @@ use crate::map::table::op::Entry;
 /// front takes more than half a second, the next one goes ahead, and the slow client is allowed more time
 /// when it retries. Plain writes such as `put` never wait in this line.
 ///
-/// One client's waiting updates of a key share one read and one write, if their handles have the same fence
-/// and TTL. Their closures run in order, each in its own caller's task, and each caller gets its own result.
-/// Watches see a single change with the last value. If you drop a future before that write is submitted, its
-/// change is never written.
+/// One client's waiting updates of a key share one read and submit their writes together, if their handles
+/// have the same fence and TTL. Their closures run in order, each in its own caller's task. Every update is
+/// still a write of its own, which gets its own version and which watches report. If you drop a future before
+/// its write is submitted, its change is never written.
 impl<K, V> DistributedMap<K, V>
 where
     K: Serialize + DeserializeOwned,
@@ -59,6 +59,8 @@ assert_eq!(map.update("visits", |_| None).await?, None);
     /// # Errors
     /// - Fails with [`MapError::Unreadable`] if the current value can't be decoded. Nothing is written in
     ///   that case.
+    /// - Fails with [`Refused`](atomix_resource::ResourceError::Refused), and writes nothing, if it is
+    ///   unclear whether the new value should keep an unknown field.
     /// - Fails with [`PartlyDone`](atomix_resource::ResourceError::PartlyDone), instead of retrying, if
     ///   `change` caused the conflict by writing to the key itself.
     /// - Can also fail for the same reasons as [`DistributedMap::put`].
@@ -307,5 +309,20 @@ where
         let when = version.map_or(When::Absent, When::Version);
         let reply = self.map.submit_with(self.key.clone(), value, when, self.lifetime).reply;
         Box::pin(async move { Ok(reply.await?.1.done) })
+    }
+
+    fn write_after(&self, previous: Bytes, value: Option<Bytes>) -> ConditionalWrite<MapError> {
+        let MapBackend::Table(table) = &self.map.backend else { unreachable!("a legacy map has no terms") };
+        let Lifetime { keep_ms, keeps_deadline } = self.lifetime;
+        let swap = Swap { key: self.key.clone(), previous, value, keep_ms, keeps_deadline };
+        let (when, fence) = (When::Always, self.map.fence);
+        self.map.updates.swap(table, fence, swap, |scope, Swap { key, previous, value, .. }| {
+            scope.require_value("update", &Get { key: key.clone() }, previous, |_| None);
+            if keeps_deadline {
+                scope.write("update", fence, WriteKeeping { key, value, when, keep_ms });
+            } else {
+                scope.write("update", fence, Write { key, value, when, keep_ms });
+            }
+        })
     }
 }

@@ -5,7 +5,7 @@ use atomix_resource::footprint::{Keys, KeysRead, KeysWritten, Precondition};
 use atomix_resource::{Operation, decode_as};
 use bytes::Bytes;
 
-use super::op::{Clear, Contains, Get, Len, Range, RemoveRange, Set, When, Write, WriteKeeping};
+use super::op::{Clear, Contains, Get, Len, Range, RemoveRange, Set, Swap, When, Write, WriteKeeping};
 
 pub(super) fn keys_read(query: u16, body: &Bytes, reply: Option<&[u8]>) -> Option<KeysRead> {
     let read = match query {
@@ -28,6 +28,8 @@ pub(super) fn keys_written(command: u16, body: &Bytes) -> KeysWritten {
         KeysWritten::of_key(key, value.is_some(), precondition(when))
     } else if let Some(Set { key, .. }) = decode_as(command, body) {
         KeysWritten::of_key(key, true, Precondition::Always)
+    } else if let Some(Swap { key, value, .. }) = decode_as(command, body) {
+        KeysWritten::of_key(key, value.is_some(), Precondition::Matching)
     } else if let Some(RemoveRange { span }) = decode_as(command, body) {
         KeysWritten::Removes(Keys::Range(span.from, span.to), Precondition::Always)
     } else if matches!(command, Clear::NUMBER | Clear::FENCED_NUMBER) {

@@ -56,6 +56,9 @@ operations! {
         18: EndReservation(reservation: Sequence) -> () [frees],
         /// Stores a value like an unconditional [`Write`], but doesn't return the previous entry.
         22: Set(key: Bytes, value: Bytes, keep_ms: Option<u64>) -> Result<(), MapRefusal>,
+        /// Writes a key like [`Write`], or like [`WriteKeeping`] if `keeps_deadline` is set, provided that it
+        /// has the value `previous`. Returns whether it did.
+        25: Swap(key: Bytes, previous: Bytes, value: Option<Bytes>, keep_ms: Option<u64>, keeps_deadline: bool) -> bool,
     }
     queries {
         /// Returns the entry for a key, if it exists.
@@ -80,6 +83,7 @@ operations! {
         20: WriteKeeping,
         21: Renew,
         23: Set,
+        26: Swap,
     }
     close { 13 }
 }

@@ -54,6 +54,9 @@ fn released_operations_never_change() {
         (Set { key: key.clone(), value: key.clone(), keep_ms: Some(300) }, KnowsSet {}),
         b"\x01k\x01k\x01\xac\x02",
     );
+    let (previous, value) = (Bytes::from_static(b"p"), Some(key.clone()));
+    let swap = Swap { key: key.clone(), previous, value, keep_ms: Some(300), keeps_deadline: true };
+    golden(swap, b"\x01k\x01p\x01\x01k\x01\xac\x02\x01");
     golden(Renew { key: key.clone(), keep_ms: Some(300) }, b"\x01k\x01\xac\x02");
     golden((TimeLeft { key: key.clone() }, GetToUpdate { key }), b"\x01k\x01k");
     let remaining = Ttl::Remaining(Duration::from_millis(1_001));

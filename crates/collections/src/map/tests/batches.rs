@@ -1,4 +1,4 @@
-//! Tests of one client's updates that share a read and a write.
+//! Tests of one client's updates that share a read and submit their writes together.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -57,7 +57,11 @@ struct Scene {
 
 impl Scene {
     fn new() -> Self {
-        let loopback = Loopback::new(atomix_coordination::register(register(Registry::new())));
+        Self::with(atomix_coordination::register(register(Registry::new())))
+    }
+
+    fn with(registry: Registry) -> Self {
+        let loopback = Loopback::new(registry);
         let slow = Slow::new(&loopback, false);
         let map = slow.ready(Map::open(&slow.session(), "/map")).unwrap();
         // Opening leaves a detached command in flight, and the tests count the replies.
@@ -108,7 +112,7 @@ impl Scene {
 }
 
 #[test]
-fn waiting_updates_get_their_own_results_from_one_write() {
+fn waiting_updates_get_their_own_results_and_writes() {
     let mut scene = Scene::new();
     // A closure that borrows a `Cell` is neither `Send` nor `'static`.
     let seen = Cell::new(None);
@@ -119,7 +123,83 @@ fn waiting_updates_get_their_own_results_from_one_write() {
     let map = &scene.map;
     let mut callers = [Caller::append(map, 1), Caller::new(map, refuse), Caller::append(map, 2)];
     assert_eq!(scene.finish(&mut callers), [Ok(Ok(Some(1))), Ok(Err(())), Ok(Ok(Some(12)))]);
-    assert_eq!((seen.get(), scene.written()), (Some(1), vec![12]));
+    assert_eq!((seen.get(), scene.written()), (Some(1), vec![1, 12]));
+}
+
+#[test]
+fn the_version_of_an_earlier_value_in_a_batch_cannot_overwrite_a_later_one() {
+    let mut scene = Scene::new();
+    assert_eq!(scene.values(&mut [1, 2, 3].map(|digit| Caller::append(&scene.map, digit))), [1, 12, 123]);
+    let replace = |change| match change {
+        Ok(MapChange::Added { entry, .. } | MapChange::Updated { new: entry, .. }) => {
+            ready(scene.other.replace_if(&0, entry.version, &9)).unwrap().is_some()
+        }
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(Vec::from_iter(taken(&mut scene.changes).into_iter().map(replace)), [false, false, true]);
+}
+
+#[test]
+fn a_write_in_the_middle_of_a_batch_is_not_overwritten() {
+    let mut scene = Scene::new();
+    let slow = Slow::new(&scene.loopback, true);
+    (scene.map, scene.slow) = (slow.ready(Map::open(&slow.session(), "/map")).unwrap(), slow);
+    scene.slow.arrive_all();
+    let refuse_small = |value| if value < Some(90) { Err(()) } else { Ok(value) };
+    let map = &scene.map;
+    let mut callers = [Caller::append(map, 1), Caller::append(map, 2), Caller::new(map, refuse_small)];
+    // The read arrives, and then only the first write.
+    for _ in 0..2 {
+        assert!(scene.slow.arrive());
+        Scene::poll(&mut callers);
+    }
+    ready(scene.other.put(&0, &9)).unwrap();
+    assert_eq!(scene.values(&mut callers), [1, 92, 92]);
+    assert_eq!(scene.written(), [1, 9, 92, 92]);
+}
+
+#[test]
+fn updates_are_batched_before_the_servers_are_upgraded() {
+    let mut scene = Scene::with(register(Registry::new()).as_of("std/map", 24));
+    assert_eq!(scene.values(&mut [1, 2, 3].map(|digit| Caller::append(&scene.map, digit))), [1, 12, 123]);
+    let mut callers = [4, 5, 6].map(|digit| Caller::append(&scene.map, digit));
+    assert!(scene.slow.arrive());
+    Scene::poll(&mut callers);
+    assert_eq!(scene.written(), [1, 12, 123, 1_234, 12_345, 123_456], "one read serves all three");
+}
+
+/// Returns the number of writes in each batch, if `count` updates store values of `bytes` each.
+fn batch_sizes(count: usize, bytes: usize) -> Vec<usize> {
+    let scene = Scene::new();
+    let map = scene.slow.ready(DistributedMap::<u8, String>::open(&scene.slow.session(), "/texts")).unwrap();
+    scene.slow.arrive_all();
+    let runs = Cell::new(0);
+    let update = || {
+        Box::pin(map.update(&0, |_| {
+            runs.set(runs.get() + 1);
+            Some("x".repeat(bytes))
+        }))
+    };
+    let mut updates = Vec::from_iter((0..count).map(|_| update()));
+    let mut sizes = Vec::new();
+    while !updates.is_empty() {
+        // A pass lets at least one closure run, unless the updates are waiting for a reply.
+        let mut before = None;
+        while before.replace((runs.get(), updates.len())) != Some((runs.get(), updates.len())) {
+            for _ in 0..2 {
+                updates.retain_mut(|update| poll_once(update).map(Result::unwrap).is_pending());
+            }
+        }
+        sizes.extend(Some(runs.take()).filter(|runs| *runs > 0));
+        scene.slow.arrive_all();
+    }
+    sizes
+}
+
+#[test]
+fn a_hot_key_needs_few_round_trips_but_a_batch_is_limited() {
+    assert_eq!(batch_sizes(200, 1), [128, 72]);
+    assert_eq!(batch_sizes(5, 100 << 10), [3, 2]);
 }
 
 #[test]
@@ -130,7 +210,7 @@ fn after_a_conflict_no_result_of_the_failed_batch_is_returned() {
     let mut callers = [Caller::append(map, 1), Caller::new(map, refuse_small), Caller::append(map, 2)];
     ready(scene.other.put(&0, &9)).unwrap();
     assert_eq!(scene.values(&mut callers), [91, 91, 912]);
-    assert_eq!(scene.written(), [9, 912]);
+    assert_eq!(scene.written(), [9, 91, 91, 912]);
 }
 
 #[test]
@@ -160,7 +240,7 @@ fn a_leader_that_writes_nothing_shares_its_read() {
     }
     assert!(callers[..3].iter().all(|caller| caller.outcome == Some(Ok(Err(())))));
     assert_eq!(scene.values(&mut callers[3..]), [1, 12]);
-    assert_eq!(scene.written(), [12]);
+    assert_eq!(scene.written(), [1, 12]);
 }
 
 #[test]
@@ -170,7 +250,7 @@ fn a_change_is_not_written_if_its_caller_is_canceled_before_the_write() {
         let mut callers = scene.gathering();
         callers[canceled].future = None;
         assert_eq!(scene.values(&mut callers), results);
-        assert_eq!(scene.written().last(), results.last());
+        assert_eq!(scene.written(), results);
     }
 }
 
@@ -184,7 +264,7 @@ fn members_learn_the_outcome_without_their_leader() {
             callers[0].future = None;
         }
         assert_eq!(scene.values(&mut callers[1..]), [12, 123]);
-        assert_eq!(scene.written(), [123]);
+        assert_eq!(scene.written(), [1, 12, 123]);
     }
 }
 
@@ -195,7 +275,7 @@ fn a_member_that_is_not_polled_delays_the_batch_only_briefly() {
     scene.loopback.advance(SECOND / 10);
     assert_eq!(scene.values(&mut callers[..2]), [1, 12]);
     assert_eq!(scene.values(&mut callers[2..]), [123]);
-    assert_eq!(scene.written(), [12, 123]);
+    assert_eq!(scene.written(), [1, 12, 123]);
 }
 
 #[test]
@@ -208,7 +288,7 @@ fn members_leave_a_leader_that_is_not_polled() {
     }
     assert_eq!(scene.values(&mut callers[1..]), [2, 23]);
     assert_eq!(scene.values(&mut callers[..1]), [231]);
-    assert_eq!(scene.written(), [23, 231]);
+    assert_eq!(scene.written(), [2, 23, 231]);
 }
 
 #[test]
@@ -236,7 +316,7 @@ fn a_closure_that_panics_affects_only_its_own_caller() {
     assert!(catch_unwind(AssertUnwindSafe(|| callers[1].poll())).is_err());
     callers[1].future = None;
     assert_eq!(scene.values(&mut callers), [1, 13]);
-    assert_eq!(scene.written(), [13]);
+    assert_eq!(scene.written(), [1, 13]);
 }
 
 #[test]
@@ -256,12 +336,12 @@ fn a_closure_that_writes_its_own_key_fails_alone() {
 }
 
 #[test]
-fn only_neighbors_with_the_same_ttl_share_a_write() {
+fn only_neighbors_with_the_same_ttl_share_a_batch() {
     let mut scene = Scene::new();
     let (plain, brief) = (&scene.map, &scene.map.with_ttl(SECOND));
     let mut callers = [(plain, 1), (brief, 2), (brief, 3), (plain, 4)].map(|(map, n)| Caller::append(map, n));
     assert_eq!(scene.values(&mut callers), [1, 12, 123, 1234]);
-    assert_eq!(scene.written(), [1, 123, 1234]);
+    assert_eq!(scene.written(), [1, 12, 123, 1234]);
     assert_eq!(ready(scene.other.ttl(&0)), Ok(Ttl::Remaining(SECOND)));
 }
 
@@ -301,7 +381,7 @@ fn the_fence_of_an_underlying_handle_is_not_bypassed() {
     let mut callers = [(plain, 1), (&stale, 2), (plain, 3)].map(|(map, n)| Caller::append(map, n));
     let outcomes = scene.finish(&mut callers);
     assert!(outcomes[1].is_err(), "{outcomes:?}");
-    assert_eq!(scene.written(), [13]);
+    assert_eq!(scene.written(), [1, 13]);
 }
 
 #[test]
@@ -335,7 +415,7 @@ fn a_batch_keeps_the_fields_of_a_newer_release() {
     let mut all = pin!(futures_util::future::join_all([log_in(), log_in(), log_in()]));
     for _ in 0..10 {
         assert!(poll_once(all.as_mut()).is_pending());
-        if taken(&mut changes).len() == 1 {
+        if taken(&mut changes).len() == 3 {
             break;
         }
         scene.slow.arrive();

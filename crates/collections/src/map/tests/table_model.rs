@@ -70,6 +70,27 @@ impl Model {
         Page { entries, more }
     }
 
+    fn swap(
+        &mut self,
+        client: &Client<Table>,
+        step: &Step,
+        key: Bytes,
+        value: Bytes,
+        keep_ms: Option<u64>,
+    ) -> Option<()> {
+        let held = self.entries.get(&key).map(|entry| entry.value.clone());
+        let previous = held.clone().filter(|_| !step.one_in(3)).unwrap_or_default();
+        let is_equal = held.as_ref() == Some(&previous);
+        let (new, keeps_deadline) = ((!step.one_in(4)).then_some(value), step.one_in(2));
+        let swap = Swap { key: key.clone(), previous, value: new.clone(), keep_ms, keeps_deadline };
+        assert_eq!(client.run_as(step, &mut self.greatest_token, swap)?, is_equal);
+        if is_equal {
+            let keep_ms = if keeps_deadline { self.left.get(&key).copied() } else { keep_ms };
+            self.set(key, new.map(|value| Entry { value, version: client.index() }), keep_ms);
+        }
+        Some(())
+    }
+
     /// Applies a command that has a fenced form. Returns `None` if its token was refused.
     fn change(&mut self, client: &Client<Table>, step: &Step, key: Bytes) -> Option<()> {
         let value = Bytes::from(vec![step.below(256) as u8; step.pick(&[1, self.longest_value])]);
@@ -113,6 +134,7 @@ impl Model {
                     .unwrap();
                 self.set(key, Some(Entry { value, version: client.index() }), keep_ms);
             }
+            "Swap" => self.swap(client, step, key, value, keep_ms)?,
             "Renew" => {
                 assert_eq!(client.run_as(step, greatest, Renew { key: key.clone(), keep_ms })?, exists);
                 self.renew(&key, keep_ms);
@@ -218,6 +240,7 @@ fn a_table_does_what_its_model_does() {
         ("Write", 8),
         ("WriteKeeping", 8),
         ("Set", 10),
+        ("Swap", 5),
         ("Renew", 3),
         ("TimeLeft", 3),
         ("Range", 5),

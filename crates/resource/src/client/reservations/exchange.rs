@@ -1,16 +1,22 @@
-//! The compare-and-swap loop of maps and values, which combines a client's waiting updates of one key.
+//! The compare-and-swap loop of maps and values, which pipelines a client's waiting updates of one key.
 //!
 //! The first update in a key's queue is the *leader*. It reads the key and runs its own closure. It then
-//! offers the resulting *draft* to each waiting update in turn, and writes the last draft on the condition
-//! that the key hasn't changed. The whole *batch* takes effect at that write, in the order of the queue.
+//! offers the resulting *draft* to each waiting update in turn, and submits the writes of the whole *batch*
+//! without waiting for replies. The first write requires the version that was read, and each later one
+//! requires the value of the write before it. Every write thus replaces exactly the value that its closure
+//! saw.
+//!
+//! The writes can't share a log entry, because they would share a version. A watcher that saw an earlier
+//! value could then pass its version to `replace_if`, and overwrite the later ones.
 //!
 //! Each closure runs in its own caller's future. It can therefore borrow, doesn't need to be `Send`, and
 //! affects only its own caller if it panics.
 //!
-//! If the write fails its condition, all members return to the queue, in which they kept their places. If a
-//! member is canceled before the write is submitted, later closures have already seen its change. The leader
-//! then writes only its own change, and the others return to the queue.
+//! If a write fails its condition, its member returns to the queue, in which it kept its place. If a member
+//! is canceled before the batch is submitted, later closures have already seen its change. The leader then
+//! writes only its own change, and the others return to the queue.
 
+use std::mem::replace;
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -20,7 +26,7 @@ use bytes::Bytes;
 use futures_lite::future::or;
 use tokio::sync::oneshot;
 
-use super::batch::{Batch, Change, Draft, Offer, SharedWrite, Stake};
+use super::batch::{Batch, Change, Draft, Offer, SharedWrites, Stake};
 use super::queue::Ticket;
 use super::{Update, Updates, hold};
 use crate::client::handle::Handle;
@@ -51,7 +57,7 @@ pub enum Next<T> {
     Keep(T),
 }
 
-/// Everything other than the value that determines what a write does. Updates can share a write only if their
+/// Everything other than the value that determines what a write does. Updates can share a batch only if their
 /// terms are equal.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Terms {
@@ -72,7 +78,7 @@ pub(crate) struct Route {
 }
 
 impl Terms {
-    /// Returns the terms of a write through `handle`, or `None` if no other update may share that write.
+    /// Returns the terms of a write through `handle`, or `None` if it can't be part of a batch.
     #[must_use]
     pub fn of<R: Resource>(
         handle: &Handle<R>,
@@ -107,6 +113,9 @@ pub trait Exchangeable: Sync {
     /// Immediately submits a write of `value`, on the condition that the key still has `version`. In both
     /// arguments, `None` means that the key is absent. The future returns whether the condition was met.
     fn write(&self, value: Option<Bytes>, version: Option<Index>) -> ConditionalWrite<Self::Error>;
+
+    /// Like `write`, but on the condition that the key has the value `previous`. See [`Updates::swap`].
+    fn write_after(&self, previous: Bytes, value: Option<Bytes>) -> ConditionalWrite<Self::Error>;
 }
 
 /// The future that [`Exchangeable::write`] returns.
@@ -132,7 +141,7 @@ impl Updates {
         let mut update = self.enqueue(target.session(), target.key(), target.terms());
         while let Some(offer) = update.next_offer().await {
             update.begin_attempt_in(&offer.batch)?;
-            let (change, result) = run(&update, offer.draft.stored.as_ref());
+            let (change, result) = run(&update, offer.stored.as_ref());
             if update.follow::<K::Error>(offer, change).await? {
                 return result;
             }
@@ -161,9 +170,8 @@ impl Bounds {
     fn allow(self, member: Ticket, draft: &Draft, now: LocalTime) -> bool {
         // The read may be too old for an update that began later. It can join only if the batch will write,
         // because the write's condition proves that the read is still current.
-        let is_linearizable = member.number <= self.last_before_read || draft.is_changed;
-        // A key that is removed and then added again must not keep its old TTL, so a removal ends the batch.
-        is_linearizable && !draft.is_removal() && now < self.deadline
+        let is_linearizable = member.number <= self.last_before_read || !draft.writes.is_empty();
+        is_linearizable && !draft.is_complete() && now < self.deadline
     }
 }
 
@@ -178,16 +186,23 @@ impl Update<'_> {
         bounds: Bounds,
     ) -> Result<bool, K::Error> {
         let version = stored.as_ref().map(|stored| stored.version);
-        let mut draft = Draft { stored, is_changed: false };
+        let mut draft = Draft::new(stored);
         draft.apply(own.clone());
-        let stake = self.gather(&mut draft, bounds).await.filter(|_| draft.is_changed);
-        let value = draft.stored.map(|stored| stored.value);
-        let shared = stake.and_then(|stake| stake.0.submit(|| target.write(value, version)));
+        let stake = self.gather(&mut draft, bounds).await.filter(|_| !draft.writes.is_empty());
+        let submit = || {
+            let mut previous = None;
+            let write = |value: Option<Bytes>| match replace(&mut previous, value.clone()) {
+                Some(previous) => target.write_after(previous, value),
+                None => target.write(value, version),
+            };
+            draft.writes.into_iter().map(write).collect()
+        };
+        let shared = stake.and_then(|stake| stake.0.submit(submit));
         // Without a change of its own, the leader's result depends only on the read.
         let Change::To(own) = own else { return Ok(true) };
-        if let Some(write) = shared {
+        if let Some(writes) = shared {
             self.end_reservation();
-            return self.settle(write).await;
+            return self.settle(writes, 0).await;
         }
         let write = target.write(own, version);
         self.end_reservation();
@@ -206,7 +221,8 @@ impl Update<'_> {
         let mut has_members = false;
         while let Some(member) = next {
             let (reply, mut replied) = oneshot::channel();
-            let offer = Offer { batch: stake.0.clone(), draft: draft.clone(), reply };
+            let (stored, position) = (draft.stored.clone(), draft.writes.len());
+            let offer = Offer { batch: stake.0.clone(), stored, position, reply };
             self.updates.queues().offer(member, offer);
             let in_time = or(async { Some((&mut replied).await.ok()) }, async {
                 timeout.as_mut().await;
@@ -239,12 +255,12 @@ impl Update<'_> {
     /// Completes a member's attempt, whose closure made `change` to the offered draft. Returns whether the
     /// closure's result is final.
     async fn follow<E: HasEffect + Clone + 'static>(&self, offer: Offer, change: Change) -> Result<bool, E> {
-        let Offer { batch, draft, reply } = offer;
+        let Offer { batch, position, reply, .. } = offer;
         let is_writer = matches!(change, Change::To(_));
         let has_joined = reply.send(change).is_ok();
         let stake = (has_joined && is_writer).then(|| Stake(batch.clone()));
         self.closure.end_attempt();
-        if !is_writer && !draft.is_changed {
+        if !is_writer && position == 0 {
             return Ok(true);
         }
         if !has_joined {
@@ -252,29 +268,40 @@ impl Update<'_> {
         }
         // The timeout matters only if the application has stopped polling the leader.
         or(batch.closed(), self.session.sleep_until(self.session.now() + hold())).await;
-        let Some(write) = batch.abandon() else { return Ok(false) };
+        let Some(writes) = batch.abandon() else { return Ok(false) };
         drop(stake);
         if is_writer {
-            self.settle(write).await
+            self.settle(writes, position).await
         } else {
             // This update wrote nothing, so it can simply run again, even if the write's outcome is unknown.
-            Ok(matches!(write.await, Ok(true)))
+            Ok(matches!(writes.await[position - 1], Ok(true)))
         }
     }
 
-    /// Waits for a batch's write, which includes this update's change. Returns whether it took effect.
-    async fn settle<E: HasEffect + Clone + 'static>(&self, write: SharedWrite) -> Result<bool, E> {
-        let error = match write.await {
-            Ok(is_done) => return Ok(is_done),
-            Err(error) => error,
-        };
-        let error: &E = error.downcast_ref().expect("equal terms should imply the same resource type");
-        // A rejection may be another member's fault, for example because its value exceeds a quota. To get
-        // its own result, each member tries again alone. In an outage, that would only time out again.
-        if error.effect() == Effect::NotDone && self.session.state() == SessionState::Connected {
-            self.updates.queues().isolate(self.ticket);
-            return Ok(false);
+    /// Waits for a batch's writes. Returns whether this update's own one, at `position`, took effect.
+    async fn settle<E: HasEffect + Clone + 'static>(
+        &self,
+        writes: SharedWrites,
+        position: usize,
+    ) -> Result<bool, E> {
+        let outcomes = writes.await;
+        match &outcomes[position] {
+            Ok(true) => return Ok(true),
+            Ok(false) if outcomes[..position].iter().all(Result::is_ok) => return Ok(false),
+            Ok(false) => {}
+            Err(error) => {
+                let error: &E =
+                    error.downcast_ref().expect("equal terms should imply the same resource type");
+                // A plain write is smaller, so it may still fit. In an outage, though, another attempt would
+                // only time out again.
+                let is_connected = self.session.state() == SessionState::Connected;
+                if position == 0 || error.effect() != Effect::NotDone || !is_connected {
+                    return Err(error.clone());
+                }
+            }
         }
-        Err(error.clone())
+        // Whatever rejected one write, such as a quota, would probably waste the next batch as well.
+        self.updates.queues().isolate(self.ticket);
+        Ok(false)
     }
 }

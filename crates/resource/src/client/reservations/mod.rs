@@ -6,9 +6,11 @@
 mod batch;
 pub(crate) mod exchange;
 mod queue;
+mod swap;
 
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
@@ -51,7 +53,11 @@ pub trait Reservable: Resource + Apply<Self::Take> + Apply<Self::End> {
 
 /// Tracks one client's in-progress updates to a resource, so that updates to the same key run one at a time.
 #[derive(Debug, Default)]
-pub struct Updates(Mutex<Queues>);
+pub struct Updates {
+    queues: Mutex<Queues>,
+    /// Whether the servers have rejected the command of [`Updates::swap`] as unknown.
+    lacks_swap: AtomicBool,
+}
 
 fn hold() -> Duration {
     Duration::from_millis(HOLD_MS.into())
@@ -95,7 +101,7 @@ impl Updates {
     }
 
     fn queues(&self) -> MutexGuard<'_, Queues> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

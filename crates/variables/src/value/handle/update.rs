@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use super::{DistributedValue, encoded, read};
 use crate::value::error::ValueError;
-use crate::value::op::{Get, GetToUpdate, Held, When};
+use crate::value::op::{Get, GetToUpdate, Held, Set, SetKeeping, Swap, When};
 
 /// # Updating the value
 impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
@@ -20,8 +20,8 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// `None` to remove the value. `change` may be called more than once, for example if another client
     /// writes in the meantime, so it shouldn't have side effects.
     ///
-    /// One client's waiting updates share one read and one write, if their handles have the same fence and
-    /// TTL. Each caller gets its own result, but watches see only the last value.
+    /// One client's waiting updates share one read and submit their writes together, if their handles have
+    /// the same fence and TTL. Every update is still a write of its own.
     ///
     /// Unlike `set`, this method does nothing until you await it.
     ///
@@ -32,6 +32,8 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// # Errors
     /// - Fails with [`ValueError::Unreadable`] if the current value can't be decoded. Nothing is written in
     ///   that case.
+    /// - Fails with [`ResourceError::Refused`], and writes nothing, if it is unclear whether the new value
+    ///   should keep a field that `T` doesn't have.
     /// - Fails with [`ResourceError::PartlyDone`], instead of retrying, if `change` caused the conflict by
     ///   writing the value itself.
     /// - Can also fail for the same reasons as [`DistributedValue::set`].
@@ -145,5 +147,19 @@ impl<T: Serialize + DeserializeOwned> Exchangeable for UpdatedValue<'_, T> {
     fn write(&self, value: Option<Bytes>, version: Option<Index>) -> ConditionalWrite<ValueError> {
         let write = self.value.write_with(value, version.map_or(When::Absent, When::Version), self.lifetime);
         Box::pin(async move { Ok(write.await?.1.is_done) })
+    }
+
+    fn write_after(&self, previous: Bytes, value: Option<Bytes>) -> ConditionalWrite<ValueError> {
+        let Lifetime { keep_ms, keeps_deadline } = self.lifetime;
+        let swap = Swap { previous, value, keep_ms, keeps_deadline };
+        let (when, fence) = (When::Always, self.value.fence);
+        self.value.updates.swap(&self.value.handle, fence, swap, |scope, Swap { previous, value, .. }| {
+            scope.require_value("update", &Get {}, previous, |_| None);
+            if keeps_deadline {
+                scope.write("update", fence, SetKeeping { value, when, keep_ms });
+            } else {
+                scope.write("update", fence, Set { value, when, keep_ms });
+            }
+        })
     }
 }

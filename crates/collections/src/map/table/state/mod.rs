@@ -33,7 +33,7 @@ use self::publishing::Watches;
 use super::footprint;
 use super::op::{
     Clear, Contains, EndReservation, Get, GetToUpdate, KEY_BYTES, KnowsSet, Len, Range, RemoveRange, Renew,
-    Reserve, Scope, Set, TableOperations, TimeLeft, Unwatch, Watch, When, Write, WriteKeeping, Written,
+    Reserve, Scope, Set, Swap, TableOperations, TimeLeft, Unwatch, Watch, When, Write, WriteKeeping, Written,
 };
 use super::span::Span;
 use crate::map::table::op::{Entry, MOST_WATCHES, MapEvent, MapRefusal, Page};
@@ -152,6 +152,7 @@ impl<K: TableKind> Table<K> {
     fn is_removal(command: u16, body: &Bytes) -> bool {
         decode_as::<Write>(command, body).is_some_and(|write| write.value.is_none())
             || decode_as::<WriteKeeping>(command, body).is_some_and(|write| write.value.is_none())
+            || decode_as::<Swap>(command, body).is_some_and(|swap| swap.value.is_none())
     }
 
     fn size_change(&self, measure: Measure, _: Caller, command: u16, body: &Bytes) -> Option<SizeChange> {
@@ -166,7 +167,14 @@ impl<K: TableKind> Table<K> {
             return self.first_deadline(renew).filter(|_| measure == Measure::Memory);
         }
         let keeping = decode_as::<WriteKeeping>(command, body);
-        let keeps_deadline = keeping.is_some();
+        let swap = decode_as::<Swap>(command, body);
+        let keeps_deadline = keeping.is_some() || swap.as_ref().is_some_and(|swap| swap.keeps_deadline);
+        let swap = swap.map(|Swap { key, previous, value, keep_ms, .. }| Write {
+            when: self.when_equal(&key, &previous),
+            key,
+            value,
+            keep_ms,
+        });
         let keeping =
             keeping.map(|WriteKeeping { key, value, when, keep_ms }| Write { key, value, when, keep_ms });
         let set = decode_as::<Set>(command, body).map(|Set { key, value, keep_ms }| Write {
@@ -175,7 +183,8 @@ impl<K: TableKind> Table<K> {
             when: When::Always,
             keep_ms,
         });
-        let Write { key, value, when, keep_ms } = keeping.or(set).or_else(|| decode_as(command, body))?;
+        let Write { key, value, when, keep_ms } =
+            keeping.or(set).or(swap).or_else(|| decode_as(command, body))?;
         let held = self.entries.get(&key);
         let had_deadline = self.expiry.remaining(&key, ClusterTime::ZERO).is_some();
         let has_deadline = if keeps_deadline && held.is_some() { had_deadline } else { keep_ms.is_some() };

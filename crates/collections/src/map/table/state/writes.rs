@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::entries::BorrowedEntry;
 use super::{Table, TableKind, check, publishing};
-use crate::map::table::op::{Entry, MapRefusal, Set, When, Write, WriteKeeping, Written};
+use crate::map::table::op::{Entry, MapRefusal, Set, Swap, When, Write, WriteKeeping, Written};
 
 /// A borrowed form of [`Write`] or [`WriteKeeping`]. It must have the same encoding as those types.
 #[derive(Clone, Copy, Deserialize)]
@@ -99,6 +99,15 @@ impl<K: TableKind> Table<K> {
         reply
     }
 
+    /// Returns a condition that holds only if `key` now has `value`.
+    pub(super) fn when_equal(&self, key: &[u8], value: &[u8]) -> When {
+        match self.entries.borrow(key) {
+            Some(held) if held.value() == value => When::Always,
+            Some(_) => When::Absent,
+            None => When::Present,
+        }
+    }
+
     fn set(
         &mut self,
         cx: &mut Context<'_>,
@@ -130,6 +139,15 @@ impl<K: TableKind> Apply<WriteKeeping> for Table<K> {
 
     fn apply_encoded(&mut self, cx: &mut CommandContext<'_>, write: &[u8]) -> Option<Reply> {
         Some(self.write(cx, borrowed(write)?, true, |outcome| Reply::ok(&outcome)))
+    }
+}
+
+impl<K: TableKind> Apply<Swap> for Table<K> {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, swap: Swap) -> bool {
+        let Swap { ref key, ref previous, ref value, keep_ms, keeps_deadline } = swap;
+        let write =
+            BorrowedWrite { key, value: value.as_deref(), when: self.when_equal(key, previous), keep_ms };
+        self.write(cx, write, keeps_deadline, |outcome| outcome.is_ok_and(|written| written.done))
     }
 }
 

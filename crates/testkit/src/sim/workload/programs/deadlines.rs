@@ -60,6 +60,8 @@ impl User {
         let keeping = map.keeping_ttl();
         map.put_for(&own, &1, LONG).await?;
         with_rival(map.update(&own, raise), || drop(keeping.put(&own, &2))).await?;
+        let (first, second) = tokio::join!(map.update(&own, raise), map.update(&own, raise));
+        check_raised(first?, second?)?;
         let kept = map.ttl(&own).await?;
         map.renew(&own, 2 * LONG).await?;
         let renewed = map.ttl(&own).await?;
@@ -69,6 +71,7 @@ impl User {
         if let Some(fenced) = guard.map(|guard| keeping.fenced(&guard)) {
             // The lock may have a later holder.
             let _ = (fenced.put(&own, &4).await, fenced.renew(&own, LONG).await);
+            let _ = tokio::join!(fenced.update(&own, raise), fenced.update(&own, raise));
         }
         Ok(map.remove(&own).await.map(drop)?)
     }
@@ -80,6 +83,8 @@ impl User {
         let keeping = value.keeping_ttl();
         value.set_for(&1, LONG).await?;
         with_rival(value.update(raise), || drop(keeping.set(&2))).await?;
+        let (first, second) = tokio::join!(value.update(raise), value.update(raise));
+        check_raised(first?, second?)?;
         let kept = value.ttl().await?;
         value.renew(2 * LONG).await?;
         let renewed = value.ttl().await?;
@@ -88,6 +93,7 @@ impl User {
         let guard = self.board.borrow().held.last().copied();
         if let Some(fenced) = guard.map(|guard| keeping.fenced(&guard)) {
             let _ = (fenced.set(&4).await, fenced.renew(LONG).await);
+            let _ = tokio::join!(fenced.update(raise), fenced.update(raise));
         }
         value.get().await?;
         self.delete(&path).await
@@ -128,4 +134,10 @@ impl User {
 fn check_ttls(ttls: [Ttl; 3]) -> Check {
     let is_right = matches!(ttls, [Ttl::Remaining(kept), Ttl::Remaining(renewed), Ttl::Unlimited] if kept <= LONG && renewed > LONG);
     check!(Invariant::ResourceGuarantees, is_right, "an entry of its own has lived for {ttls:?}")
+}
+
+/// Checks the results of two concurrent updates of an entry that nobody else writes.
+fn check_raised(first: Option<u64>, second: Option<u64>) -> Check {
+    let is_right = first.zip(second).is_some_and(|(first, second)| first.abs_diff(second) == 1);
+    check!(Invariant::ResourceGuarantees, is_right, "two updates have returned {first:?} and {second:?}")
 }

@@ -270,6 +270,10 @@ impl<'a> BorrowedEntry<'a> {
     pub(super) fn new(value: &'a [u8], version: Index) -> Self {
         BorrowedEntry { value: Slice(value), version }
     }
+
+    pub(super) fn value(self) -> &'a [u8] {
+        self.value.0
+    }
 }
 
 impl<'a> From<&'a Entry> for BorrowedEntry<'a> {
