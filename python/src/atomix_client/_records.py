@@ -31,13 +31,13 @@ class Change(Generic[K, V]):
     """A change to one map entry, as reported by `Map.watch` and `Map.watch_key`."""
 
     kind: Literal["added", "updated", "removed"]
-    """Whether the entry was added, updated or removed."""
+    """Whether the entry was added, updated or removed. Replacing an undecodable value counts as adding."""
     key: K
     """The key of the entry."""
     value: V | None
     """The value after the change, or `None` if the entry was removed."""
     old: V | None
-    """The value before the change, or `None` if the entry was added."""
+    """The value before the change, or `None` if there was none that the handle's type can decode."""
 
 
 @dataclass(frozen=True)

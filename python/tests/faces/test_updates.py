@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from atomix_client import Codec, QueueSettings
+from atomix_client import Change, Codec, QueueSettings
 from atomix_client.aio import Client
 from tests.support.servers import Dev
 from tests.support.tasks import together
@@ -44,6 +44,42 @@ async def test_unknown_fields_survive_only_a_read_modify_write(atomix: Client, p
     assert {key: "blocked" in it async for key, it in stored.items() if it["logins"] == 2} == {
         key: key in ("update", "read") for key in versions
     }
+
+
+async def test_an_update_in_a_transaction_keeps_the_ttl_and_unknown_fields(atomix: Client, path: str) -> None:
+    def log_in(old: User | None) -> User:
+        return User(old.logins + 1 if old else 1)
+
+    stored, value = atomix.map(path), atomix.value(f"{path}/v")
+    for key in ("kept", "renewed"):
+        await stored.put(key, NEWER, ttl=3600)
+    await value.set(NEWER, ttl=3600)
+    async with atomix.transaction() as txn:
+        users = atomix.map(path, User).within(txn)
+        assert [await users.update(key, log_in) for key in ("kept", "kept", "new")] == [
+            User(2),
+            User(3),
+            User(1),
+        ]
+        await users.update("renewed", log_in, ttl=7200)
+        await atomix.value(f"{path}/v", User).within(txn).update(log_in)
+        assert await stored.within(txn).update("absent", lambda _: None) is None
+        with pytest.raises(TypeError, match="returned None"):
+            await stored.within(txn).update("kept", lambda _: None)
+    assert (await stored.get("kept"), await value.get()) == (NEWER | {"logins": 3}, NEWER | {"logins": 2})
+    ttls = [await value.ttl(), *[await stored.ttl(key) for key in ("kept", "renewed", "new", "absent")]]
+    assert ttls == [*(pytest.approx(it, abs=600) for it in (3600, 3600, 7200)), math.inf, None]
+
+
+async def test_an_unreadable_old_value_hides_no_change(atomix: Client, path: str) -> None:
+    stored = atomix.map(path)
+    for key in ("ada", "bob"):
+        await stored.put(key, "an earlier format")
+    async with atomix.map(path, User).watch() as watch:
+        await stored.put("ada", NEWER)
+        await stored.remove("bob")
+        assert await watch.next(30) == Change("added", "ada", User(1), None)
+        assert await watch.next(30) == Change("removed", "bob", None, None)
 
 
 async def test_a_transaction_can_write_back_an_earlier_read(atomix: Client, path: str) -> None:
@@ -103,8 +139,10 @@ async def test_updates_of_a_hot_key_take_turns(atomix: Client, dev: Dev, path: s
         caller.set(own)
         results.append(await client.map(path, int).update("hot", change))
 
-    async with Client(dev.url) as other:
+    await atomix.map(path).put("hot", 0)
+    async with Client(dev.url) as other, atomix.map(path, int).watch() as watch:
         await together(*(partial(increment, (atomix, other)[own % clients], own) for own in range(100)))
+        assert [(await watch.next(30)).value for _ in range(100)] == list(range(1, 101))
     assert sorted(results) == list(range(1, 101)) and await atomix.map(path).get("hot") == 100
     assert all(calls)
     # On a loaded machine, a caller may miss its turn.

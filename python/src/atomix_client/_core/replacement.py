@@ -1,13 +1,12 @@
 """The requests of an `update`: a read, and a write that applies only if the entry hasn't changed since."""
 
-import copy
 from collections.abc import Callable, Mapping
 from typing import Any
 
 from .._errors import Fenced
 from .._tagged import Verbatim
 from .link import Link
-from .protection import FENCE, Protection, grant_scopes
+from .protection import Protection, grant_scopes
 from .request import Reply, Request
 
 
@@ -37,13 +36,11 @@ class Replacement:
         self._fence = fence
         self._scopes = grant_scopes(link)
         self.place = (self._route, query.get("key"))
-        self.terms = object() if self._scopes else (ttl_ms, fence.get(FENCE))
-        """Equal for the callers that one write can serve. The block of a grant protects only its own."""
 
     async def read(self) -> Reply:
         return await self.transport.call(Request("GET", self._route, self._query, accept=("not-found",)))
 
-    async def write(self, old: Reply, new: Reply, check: Callable[[Request], None]) -> bool:
+    async def write(self, old: Reply, new: Reply, check: Callable[[], None]) -> bool:
         """Stores the value in `new`, or returns `False` if the entry has changed since `old` was read.
 
         `check` runs before each attempt, and raises an error to prevent it.
@@ -55,19 +52,12 @@ class Replacement:
         request = Request("PUT", self._route, query, data, headers=headers, accept=("condition-failed",))
         return (await self._send(request, check)).is_ok
 
-    def adopt(self, shared: Request) -> Request:
-        """Copies a write that served several callers, so that this one can pass it to `Client.retry`."""
-        request = copy.copy(shared)
-        request.headers = dict(shared.headers)
-        request.protection = Protection(self._link, request, self._scopes)
-        return request
-
-    async def _send(self, request: Request, check: Callable[[Request], None]) -> Reply:
+    async def _send(self, request: Request, check: Callable[[], None]) -> Reply:
         protection = request.protection = Protection(self._link, request, self._scopes)
 
         def check_both() -> None:
             protection.check()
-            check(request)
+            check()
 
         request.check = check_both
         try:

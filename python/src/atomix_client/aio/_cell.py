@@ -3,10 +3,10 @@
 import math
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Generic, cast
+from typing import Any, Generic
 
-from .._carry import Original
-from .._codec import Codec, V, allows_none, decoded, is_untyped
+from .._carry import Original, apply_change
+from .._codec import Codec, V, decoded
 from .._core.protection import check_outside_transaction
 from .._core.replacement import Replacement, unchanged
 from .._core.request import NO_BODY, Reply, Request
@@ -59,10 +59,10 @@ class Cell(Generic[V]):
         )
         deadline = now() + link.settings.timeout
         pauses = backoff()
-        is_alone = False
+        is_retry = False
         with TimedCall(self.route):
             while True:
-                turn = Turn(link.local.updates, entry, is_alone=is_alone)
+                turn = Turn(link.local.updates, entry, is_retry=is_retry)
                 try:
                     if result := await self._take(turn, change):
                         return result[0]
@@ -70,7 +70,7 @@ class Cell(Generic[V]):
                     turn.leave()
                 if now() > deadline:
                     raise self._conflict()
-                is_alone = turn.is_alone
+                is_retry = True
                 await _bridge.sleep(next(pauses))
 
     async def ttl(self) -> float | None:
@@ -114,11 +114,9 @@ class Cell(Generic[V]):
         if old.is_ok:
             stored = old.json if old.is_tagged else tag(old.json)
             original = Original(self.codec, stored, self.handle.path, self.key)
-        value = change(original.value if original else None)
-        if value is None:
-            self._check_none(is_harmless=original is None or original.value is None)
-            if original is None:
-                return cast(V, None), None
+        value, is_write = apply_change(self.codec, original, change)
+        if not is_write:
+            return value, None
         check_outside_transaction(self.handle._link, f"this write (PUT {self.route}{self.handle.path})")
         data = self.codec.encode(value)
         content, is_tagged = serialize(original.merged_with(value, data) if original else data)
@@ -126,13 +124,6 @@ class Cell(Generic[V]):
 
     def _conflict(self) -> Conflict:
         return Conflict(f"another client changed {self.handle.path} during the update")
-
-    def _check_none(self, is_harmless: bool) -> None:
-        if not (allows_none(self.codec) or (is_harmless and is_untyped(self.codec))):
-            raise TypeError(
-                "the function that you passed to `update` returned None: it must return the new value, even "
-                "if it modifies the old one in place (to store None, give the handle a type that allows it)"
-            )
 
     def _put(self, data: Any, condition: dict[str, str], **options: object) -> Request:
         headers = self.handle._fence() | condition

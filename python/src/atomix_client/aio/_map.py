@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import suppress
 from typing import Any, Generic, Literal, cast, overload
 
 from .._codec import Codec, K, V, decoded
@@ -9,6 +10,7 @@ from .._core.link import Link
 from .._core.map_feed import PAGE, Entry, MapFeed
 from .._core.request import Request
 from .._core.synced_feed import SYNCED, SyncedFeed
+from .._errors import Undecodable
 from .._records import Change, Synced, Versioned
 from .._tagged import dumps
 from .._time import Duration, limit
@@ -108,12 +110,13 @@ class Map(Fenceable, Generic[K, V]):
         type doesn't have, except inside a part that you remove or replace with another class. A list item
         keeps them if you modify it in place or leave it unchanged.
 
-        If several threads or asyncio tasks update one key through the same client, their functions run one
-        after another, and the client stores the last result with a single write. A watch therefore doesn't
-        see every intermediate value. Calls share a write only if they have the same `ttl` and fence.
+        If several threads or asyncio tasks update one key through the same client, they take turns, so that
+        they don't conflict. Each call makes its own write, which watches report.
 
         Raises:
             Conflict: Concurrent writes kept interfering for longer than the client's `timeout`.
+            NotDone: It is unclear whether the new value should keep a field that the type doesn't have. The
+                error names the field. Use `put` to replace the whole value.
             TypeError: `change` returned `None`, and the handle has no type that allows `None`.
         """
         return await self._cell(key).update(change, ttl)
@@ -275,9 +278,12 @@ class Map(Fenceable, Generic[K, V]):
         entry = new or old
         assert entry
         place = self.path, dumps(entry.key)
-        before, after = (decoded(self._values, it.value, *place) if it else None for it in pair)
+        after = decoded(self._values, new.value, *place) if new else None
         key = decoded(self._keys, entry.key, *place)
-        return Change(("updated" if old else "added") if new else "removed", key, after, before)
+        if old:
+            with suppress(Undecodable):
+                return Change("updated" if new else "removed", key, after, self._values.decode(old.value))
+        return Change("added" if new else "removed", key, after, None)
 
 
 class MapWithin(Within, Generic[K, V]):
@@ -343,11 +349,20 @@ class MapWithin(Within, Generic[K, V]):
         """Stores `value` under `key` when the transaction commits.
 
         If you pass `ttl`, the entry expires after that time. Otherwise it never expires. If this transaction
-        has read the entry, it keeps the fields that the handle's type doesn't have, as with `Map.update`.
+        has read the entry, it keeps the fields that the handle's type doesn't have, as with `Map.update`. To
+        drop those fields, call `remove` first. To keep the expiration time, use `update`.
         """
         place = self._place(key)
         data = self._transaction._encode(place, self._values, value)
         self._do("map put", **place, value=data, **timed("ttl", limit("ttl", ttl)))
+
+    async def update(self, key: K, change: Callable[[V | None], V], *, ttl: Duration | None = None) -> V:
+        """Reads the value for `key`, stores `change(old)` when the transaction commits, and returns it.
+
+        As with `Map.update`, the entry keeps the fields that the handle's type doesn't have, and its
+        expiration time unless you pass `ttl`. The read behaves like `get`.
+        """
+        return await self._update("map put", self._place(key), self._values, change, ttl)
 
     def remove(self, key: K) -> None:
         """Removes the entry for `key` when the transaction commits."""

@@ -13,7 +13,7 @@ import re
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from .._carry import Original
+from .._carry import Original, apply_change
 from .._codec import Codec, V
 from .._core.fan_out import note_submission
 from .._core.link import Link
@@ -22,6 +22,7 @@ from .._core.request import Reply, Request
 from .._errors import AtomixError, Conflict, Fenced, Lost, NotDone, Unknown, Unmet
 from .._records import Deferred
 from .._tagged import dumps, tag, untag
+from .._time import Duration, limit
 from . import _bridge
 from ._grant import Guard, fence_of
 from ._handle import Handle, nothing, read, write
@@ -318,6 +319,17 @@ class Within:
 
     def _require(self, op: str, **fields: Any) -> None:
         self._transaction._require({"op": op, "path": self._path, **fields})
+
+    async def _update(
+        self, op: str, place: Part, codec: Codec[V], change: Callable[[V | None], V], ttl: Duration | None
+    ) -> V:
+        """Reads the value at `place`, and writes the result of `change` with the operation `op`."""
+        expiry = timed("ttl", limit("ttl", ttl)) or {"keep_ttl": True}
+        [original] = await self._transaction._get(op.split()[0], [place], codec)
+        value, is_write = apply_change(codec, original, change)
+        if is_write:
+            self._do(op, **place, value=self._transaction._encode(place, codec, value), **expiry)
+        return value
 
     def _do(self, op: str, **fields: Any) -> None:
         self._defer(op, nothing, **fields)

@@ -82,10 +82,11 @@ class Value(Fenceable, Generic[V]):
         returns `None` while no value is set, nothing is written.
 
         The value keeps its expiration time, unless you pass `ttl`. It also keeps the fields that the handle's
-        type doesn't have, and concurrent calls are combined, as described for `Map.update`.
+        type doesn't have, and concurrent calls take turns, as described for `Map.update`.
 
         Raises:
             Conflict: Concurrent writes kept interfering for longer than the client's `timeout`.
+            NotDone: It is unclear whether the new value should keep a field that the type doesn't have.
             TypeError: `change` returned `None`, and the handle has no type that allows `None`.
         """
         return await self._cell().update(change, ttl)
@@ -179,9 +180,18 @@ class ValueWithin(Within, Generic[V]):
 
         If you pass `ttl`, the value expires after that time. Otherwise it never expires. If this transaction
         has read the value, it keeps the fields that the handle's type doesn't have, as with `Value.update`.
+        To drop those fields, call `clear` first. To keep the expiration time, use `update`.
         """
         data = self._transaction._encode({"path": self._path}, self._codec, value)
         self._do("value set", value=data, **timed("ttl", limit("ttl", ttl)))
+
+    async def update(self, change: Callable[[V | None], V], *, ttl: Duration | None = None) -> V:
+        """Reads the value, stores `change(old)` when the transaction commits, and returns it.
+
+        As with `Value.update`, the value keeps the fields that the handle's type doesn't have, and its
+        expiration time unless you pass `ttl`. The read behaves like `get`.
+        """
+        return await self._update("value set", {"path": self._path}, self._codec, change, ttl)
 
     def clear(self) -> None:
         """Removes the stored value when the transaction commits."""

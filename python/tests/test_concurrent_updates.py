@@ -1,4 +1,4 @@
-"""Concurrent updates of one entry share a write, but each caller keeps its own outcome."""
+"""Concurrent updates of one entry take turns, and each caller gets its own outcome."""
 
 import asyncio
 import threading
@@ -19,7 +19,6 @@ Names = list[str]
 @pytest.fixture(autouse=True)
 def patient_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keeps the callers in one round on a loaded machine."""
-    monkeypatch.setattr("atomix_client._core.updates.ROUND_TIME", WAIT)
     monkeypatch.setattr("atomix_client._core.updates.TURN_TIME", WAIT)
 
 
@@ -49,7 +48,7 @@ def writes(relay: Relay) -> int:
     return sum(request.startswith(b"PUT /v1/values/") for request in relay.requests)
 
 
-async def test_only_callers_with_the_same_ttl_and_fence_share_a_write(relay: Relay, path: str) -> None:
+async def test_each_caller_writes_with_its_own_ttl_and_fence(relay: Relay, path: str) -> None:
     async with AsyncClient(relay.url) as far:
         names, lock = far.value(path, Names), far.lock(f"{path}/lock")
         stale = await lock.acquire()
@@ -65,11 +64,11 @@ async def test_only_callers_with_the_same_ttl_and_fence_share_a_write(relay: Rel
         assert [type(it) if isinstance(it, Exception) else it for it in results] == [
             ["a"],
             Fenced,
-            ["a", "b", "ttl"],
-            ["a", "b"],
+            ["a", "ttl"],
+            ["a", "ttl", "b"],
             Fenced,
         ]
-        assert writes(relay) == 4 and 0 < (await names.ttl() or 0) <= 600
+        assert writes(relay) == 6 and 0 < (await names.ttl() or 0) <= 600
 
 
 async def test_one_callers_failure_leaves_the_others_alone(atomix: AsyncClient, path: str) -> None:
@@ -86,14 +85,14 @@ async def test_one_callers_failure_leaves_the_others_alone(atomix: AsyncClient, 
     assert sorted(await names.get([])) == ["a", "b", "c", "d"]
 
 
-async def test_an_exception_about_an_unwritten_value_is_not_raised(
+async def test_no_function_sees_a_value_that_was_not_written(
     atomix: AsyncClient, dev: Dev, path: str
 ) -> None:
     names = atomix.value(path, Names)
 
     def claim(name: str) -> Callable[[Names | None], Names]:
         def change(old: Names | None) -> Names:
-            if old == ["a"]:
+            if not old:
                 other.value(path, Names).set(["other"])
             if old:
                 raise KeyError(old[0])
@@ -106,9 +105,7 @@ async def test_an_exception_about_an_unwritten_value_is_not_raised(
     assert [error.args for error in errors] == [("other",), ("other",)]
 
 
-async def test_a_canceled_change_is_not_written_with_the_others(
-    atomix: AsyncClient, relay: Relay, path: str
-) -> None:
+async def test_a_canceled_change_is_not_sent_again(atomix: AsyncClient, relay: Relay, path: str) -> None:
     async with AsyncClient(relay.url) as far:
         names = far.value(path, Names)
 
@@ -117,7 +114,7 @@ async def test_a_canceled_change_is_not_written_with_the_others(
                 relay.own_prefix = b"PUT"
                 relay.own_response = b"HTTP/1.1 429 \r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
 
-        tasks = await start(names.update(adding("canceled")), names.update(adding("b", block_writes)))
+        tasks = await start(names.update(adding("canceled", block_writes)), names.update(adding("b")))
         await until(lambda: writes(relay))
         tasks[0].cancel()
         await asyncio.wait(tasks[:1])
@@ -126,15 +123,15 @@ async def test_a_canceled_change_is_not_written_with_the_others(
         assert await tasks[1] == ["b"] == await atomix.value(path).get()
 
 
-async def test_each_caller_can_retry_an_unknown_write(atomix: AsyncClient, relay: Relay, path: str) -> None:
+async def test_a_caller_can_retry_an_unknown_write(atomix: AsyncClient, relay: Relay, path: str) -> None:
     async with AsyncClient(relay.url, timeout=2) as far:
         names = far.value(path, Names)
         lose_answers = adding("b", lambda: setattr(relay, "answers_to_lose", 1000))
-        errors = await outcomes(names.update(adding("a")), names.update(lose_answers))
-        assert [type(error) for error in errors] == [Unknown, Unknown]
+        first, error = await outcomes(names.update(adding("a")), names.update(lose_answers))
+        assert (first, type(error)) == (["a"], Unknown)
         assert [type(it) for it in await outcomes(*map(names.update, map(adding, "cd")))] == [Unavailable] * 2
         relay.answers_to_lose = 0
-        assert [await far.retry(error) for error in errors] == [["a"], ["a", "b"]]
+        assert await far.retry(error) == ["a", "b"]
     assert await atomix.value(path).get() == ["a", "b"]
 
 
