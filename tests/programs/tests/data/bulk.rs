@@ -128,7 +128,7 @@ impl Filled<'_> {
                     assert_eq!(copy.insert(key, new.value), Some(old.value))
                 }
                 MapChange::Removed { key, old, .. } => {
-                    assert_eq!(copy.remove(&key), Some(old.unwrap().value))
+                    assert_eq!(copy.remove(&key), Some(old.expect("it is readable").value))
                 }
                 MapChange::Cleared { .. } => panic!("no program has cleared the map"),
             }
