@@ -1,16 +1,20 @@
 //! Lets `atomix import` make a cluster's IDs and fencing tokens [skip ahead](atomix_protocol::skip).
 
 use atomix_client::ClientError;
+use atomix_protocol::EntryNumber;
 use atomix_protocol::feature::Feature;
 use atomix_protocol::question::{FindKind, KindState};
-use atomix_protocol::skip::HIGHEST;
+use atomix_protocol::skip::{FARTHEST, HIGHEST, feature_for};
 
 use crate::{Atomix, Consistency, Error, Index, ResourceError};
 
 impl Atomix {
-    /// The highest number that a cluster skips to.
+    /// The highest number that a cluster can skip to while its IDs remain below 2^53.
     #[doc(hidden)]
     pub const HIGHEST_SKIP: Index = HIGHEST.to_application();
+    /// The highest number that a cluster skips to.
+    #[doc(hidden)]
+    pub const FARTHEST_SKIP: Index = FARTHEST.to_application();
 
     /// Returns whether [`Atomix::skip_past`] would succeed, without changing anything.
     ///
@@ -19,7 +23,8 @@ impl Atomix {
     #[doc(hidden)]
     pub async fn can_skip_past(&self, number: Index) -> Result<bool, Error> {
         // Every cluster is already past its first entry.
-        Ok(number <= Self::HIGHEST_SKIP && self.skip_past(Index(1)).await?)
+        let feature = feature_for(EntryNumber::from_application(number));
+        Ok(number <= Self::FARTHEST_SKIP && self.skip_with(feature, Index(1)).await?)
     }
 
     /// Asks the leader to give all later log entries higher numbers than `number`. The leader responds before
@@ -32,8 +37,12 @@ impl Atomix {
     /// Fails if the leader can't be reached.
     #[doc(hidden)]
     pub async fn skip_past(&self, number: Index) -> Result<bool, Error> {
+        self.skip_with(feature_for(EntryNumber::from_application(number)), number).await
+    }
+
+    async fn skip_with(&self, feature: Feature, number: Index) -> Result<bool, Error> {
         let session = self.session().await?;
-        let question = FindKind { kind: Feature::Skips.name().into() }.encode();
+        let question = FindKind { kind: feature.name().into() }.encode();
         let answer = session.query(question, Consistency::Linearizable).await.map_err(ResourceError::from)?;
         if FindKind::read_answer(&answer.body) != Some(KindState::On) {
             return Ok(false);

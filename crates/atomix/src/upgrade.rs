@@ -26,6 +26,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use atomix_protocol::feature::{Feature, is_feature};
+use atomix_protocol::stop::revision_of;
 pub use atomix_protocol::upgrade::{Hold, HoldStatus, UpgradeAction, UpgradeStatus};
 use atomix_transport::Transport;
 
@@ -62,5 +64,22 @@ impl Atomix {
     pub async fn upgrade(&self, action: UpgradeAction) -> Result<UpgradeStatus, Error> {
         let (options, transport) = self.options_and_transport();
         request_over(transport, options.with_present_members().servers, action, options.connect_timeout).await
+    }
+}
+
+/// Explains one of the names in [`UpgradeStatus::pending`] or [`UpgradeStatus::switched_on`].
+#[doc(hidden)]
+#[must_use]
+pub fn describe(name: &str) -> String {
+    match Feature::named(name) {
+        Some(feature) => feature.description(),
+        None if is_feature(name) => {
+            "A feature of a newer version, whose `atomix` command can describe it.".into()
+        }
+        None if name.ends_with(&revision_of("")) => {
+            "The new code revision of this custom resource type.".into()
+        }
+        None => "The new operations of this resource type, which the cluster rejects until they are enabled."
+            .into(),
     }
 }

@@ -216,9 +216,9 @@ async fn execute(
         Command::Session(args) => session::run(args).await?,
         Command::Log(args) => return log::run(&args),
         Command::Backup(args) => backup::run(&args, register).await?,
-        Command::Restore { source, data_dir } => {
+        Command::Restore { source, data_dir, keep_ttls } => {
             config::check_data_dir_flag(&data_dir)?;
-            backup::restore(&source, &data_dir, register, storages)?;
+            backup::restore(&source, &data_dir, keep_ttls, register, storages)?;
         }
         Command::Status(args) => status::run(&args).await?,
         Command::Doctor(args) => return doctor::run(&args).await,

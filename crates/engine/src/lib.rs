@@ -73,7 +73,7 @@ pub use crate::reads::waiting::Read;
 pub use crate::reports::audit::AuditRecord;
 pub use crate::reports::interventions::InterventionReport;
 pub use crate::reports::stats::Stats;
-pub use crate::snapshots::replay::replay;
+pub use crate::snapshots::replay::{replay, skip_time};
 pub use crate::snapshots::restore::{LoadedState, RetiredState, StateLoader};
 pub use atomix_raft::{ChunkOutcome, Role};
 pub use atomix_session::Intervention;

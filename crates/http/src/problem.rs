@@ -1,6 +1,7 @@
 //! Error responses, called *problems*, in the `application/problem+json` format (RFC 9457).
 
 use std::fmt::Display;
+use std::time::Duration;
 
 use atomix::resource::shortage::FullQueue;
 use atomix::resource::text::brief;
@@ -12,6 +13,7 @@ use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::json::milliseconds;
 use crate::request::sizes;
 
 pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
@@ -109,7 +111,8 @@ pub(crate) enum Outcome {
 /// `other-parameters` means that the session already requested the same grant with other parameters.
 /// `key-used` means that the `Idempotency-Key` belongs to an item or task that the session no longer holds.
 /// `credentials-unconfirmed` means that the servers reject your credentials, but have no leader to confirm it.
-/// Future versions may add reasons.
+/// `waiting-period` means that the cluster was just restored or copied, and doesn't grant locks, permits,
+/// leadership, memberships or tasks yet. Future versions may add reasons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Reason {
@@ -117,6 +120,7 @@ pub(crate) enum Reason {
     OtherParameters,
     KeyUsed,
     CredentialsUnconfirmed,
+    WaitingPeriod,
 }
 
 impl Reason {
@@ -141,6 +145,11 @@ pub(crate) struct ProblemBody<'a> {
     reason: Option<Reason>,
     #[serde(skip_serializing_if = "Option::is_none")]
     grant: Option<u64>,
+    /// With the reason `waiting-period`, the milliseconds until that period ends. The `Retry-After` header
+    /// has the same time in seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    retry_after_ms: Option<u64>,
     effect: Outcome,
     /// A human-readable explanation of what went wrong and how to fix it.
     detail: &'a str,
@@ -153,12 +162,14 @@ pub(crate) struct Problem {
     pub(crate) reason: Option<Reason>,
     /// The current number of a grant, if the request was rejected because the session holds that grant.
     pub(crate) grant: Option<u64>,
+    /// How long the problem will last, if that is known.
+    pub(crate) retry_after: Option<Duration>,
     pub(crate) detail: String,
 }
 
 impl Problem {
     pub(crate) fn new(code: Code, detail: impl Display) -> Self {
-        Problem { code, reason: None, grant: None, detail: detail.to_string() }
+        Problem { code, reason: None, grant: None, retry_after: None, detail: detail.to_string() }
     }
 
     pub(crate) fn because(self, reason: impl Into<Option<Reason>>) -> Self {
@@ -202,6 +213,7 @@ impl Problem {
             code: self.code,
             reason: self.reason,
             grant: self.grant,
+            retry_after_ms: self.retry_after.map(milliseconds),
             effect: self.code.effect(),
             detail: &self.detail,
         }
@@ -213,11 +225,14 @@ impl IntoResponse for Problem {
         let body = serde_json::json!(self.body()).to_string() + "\n";
         let mut response = (self.code.status(), [(CONTENT_TYPE, PROBLEM_JSON)], body).into_response();
         let advice = match self.code {
-            Code::Unauthenticated => Some((WWW_AUTHENTICATE, "Bearer")),
-            Code::Unavailable | Code::Limit | Code::Contended => Some((RETRY_AFTER, "1")),
+            Code::Unauthenticated => Some((WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))),
+            Code::Unavailable | Code::Limit | Code::Contended => {
+                let seconds = self.retry_after.map_or(1, |time| milliseconds(time).div_ceil(1_000).max(1));
+                Some((RETRY_AFTER, seconds.into()))
+            }
             _ => None,
         };
-        response.headers_mut().extend(advice.map(|(name, value)| (name, HeaderValue::from_static(value))));
+        response.headers_mut().extend(advice);
         response.extensions_mut().insert(self);
         response
     }

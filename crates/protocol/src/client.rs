@@ -441,6 +441,12 @@ pub enum NotLogged {
     Full,
     /// The client reached the given limit.
     Limit(Limit),
+    /// The command requests a lock or other grant, and would time out during the waiting period after a
+    /// restore (S13). Only clients with feature level 11 or higher get this reason.
+    WaitingPeriod {
+        /// The time until the period ends, rounded up.
+        seconds_left: u32,
+    },
 }
 
 /// The header of the response to a query.

@@ -53,11 +53,11 @@ pub enum Offer {
 }
 
 macro_rules! features {
-    ($($(#[$doc:meta])* $feature:ident: $name:literal, $since:ident, $offer:ident;)*) => {
+    ($($(#[doc = $doc:literal])* $feature:ident: $name:literal, $since:ident, $offer:ident;)*) => {
         /// A replicated feature.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Feature {
-            $($(#[$doc])* $feature,)*
+            $($(#[doc = $doc])* $feature,)*
         }
 
         impl Feature {
@@ -82,6 +82,15 @@ macro_rules! features {
                 }
             }
 
+            /// Returns what the feature changes, which is the first paragraph of its documentation.
+            #[must_use]
+            pub fn description(self) -> String {
+                let lines: &[&str] = match self {
+                    $(Feature::$feature => &[$($doc),*],)*
+                };
+                lines.iter().take_while(|line| !line.is_empty()).copied().collect::<String>().trim().into()
+            }
+
             /// Returns the release that introduced the feature.
             #[must_use]
             pub const fn since(self) -> Release {
@@ -103,9 +112,14 @@ macro_rules! features {
 
 // Start the name of a new feature with its version, as in `(0.1.4 example)`. An older binary prints the name
 // when it stops, which tells the operator which version to run instead.
+//
+// `atomix upgrade status` prints the first paragraph of each comment, so write it for operators, in plain
+// text.
 features! {
     /// Prevents versions older than 0.1.3 from using the cluster's data directories and snapshots, and from
-    /// joining the cluster. See [`mark`](crate::mark).
+    /// joining the cluster.
+    ///
+    /// See [`mark`](crate::mark).
     Mark: "(0.1.3 mark)", V0_1_3, Registry;
     /// Servers check the token of a fenced command against the lock itself.
     Fencing: "(fencing)", V0_1_2, Registry;
@@ -168,7 +182,10 @@ features! {
     EvenShares: "(0.1.6 even shares)", V0_1_6, Registry;
     /// The leader may enable the default memory quota, which it does as soon as the state is below that quota.
     DefaultQuota: "(0.2.0 default quota)", V0_2_0, Registry;
-    /// The leader can make the numbers of log entries [skip](crate::skip) ahead of their log indexes.
+    /// A new cluster or an import can make IDs and fencing tokens skip ahead, so that they don't repeat those
+    /// of another cluster.
+    ///
+    /// See [`skip`](crate::skip).
     Skips: "(0.2.0 skips)", V0_2_0, Registry;
     /// A custom command that returns an error is rolled back.
     Rollback: "(0.2.0 rollback)", V0_2_0, Registry;
@@ -185,7 +202,7 @@ features! {
     BusRepeats: "(0.2.0 bus repeats)", V0_2_0, Registry;
     /// A rate limiter keeps a bucket for each key and period, and its latest rate applies to waiting calls.
     RateLimits: "(0.3.0 rate limits)", V0_3_0, Registry;
-    /// An import can make the numbers of log entries skip as far as a restore does.
+    /// An import can raise IDs and fencing tokens above those of a cluster that was restored from a backup.
     FarSkips: "(0.3.0 far skips)", V0_3_0, Registry;
     /// Revoking one shard doesn't affect the other shards of its owner.
     SingleRevocations: "(0.3.0 single revocations)", V0_3_0, Registry;
@@ -295,6 +312,8 @@ mod tests {
             assert_eq!(Feature::named(feature.name()), Some(*feature));
             assert!(is_feature(feature.name()) && !is_record(feature.name()));
             assert!(feature.since().handshake_level <= handshake::FEATURE_LEVEL);
+            let description = feature.description();
+            assert!(description.ends_with('.') && !description.contains(['[', '`']), "{description}");
         }
         assert!(is_feature("(0.2.0 example)") && !is_record("(0.2.0 example)"));
         for name in [Record::Retired.name("a:1"), Record::Hold.name("(1)"), "(later) 1".into()] {

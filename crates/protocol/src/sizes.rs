@@ -129,7 +129,8 @@ mod tests {
     }
 
     #[test]
-    fn golden_bytes_of_the_refusal_at_the_quota() {
+    fn golden_bytes_of_the_later_refusals() {
         assert_eq!(codec::to_bytes(&NotLogged::Limit(Limit::StateBytes))[..], [6, 7]);
+        assert_eq!(codec::to_bytes(&NotLogged::WaitingPeriod { seconds_left: 30 })[..], [7, 30]);
     }
 }

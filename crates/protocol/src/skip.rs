@@ -11,12 +11,22 @@
 use alloc::format;
 use alloc::string::String;
 
-use crate::feature::Record;
+use crate::feature::{Feature, Record};
 use crate::ids::{EntryNumber, Index};
 
-/// The highest number that a cluster skips to. Generated IDs reach 2^53 at the number 2^41, which leaves room
-/// for 550 billion more entries.
+/// The highest number that a cluster can skip to while its IDs remain exact in JavaScript. Generated IDs
+/// reach 2^53 at the number 2^41, which leaves room for 550 billion more entries.
 pub const HIGHEST: EntryNumber = EntryNumber(3 << 39);
+
+/// The highest number that a cluster skips to. A restore reaches this number in the year 2127, and generated
+/// IDs overflow at 2^52.
+pub const FARTHEST: EntryNumber = EntryNumber(3 << 50);
+
+/// Returns the feature that a cluster needs in order to skip to `number`.
+#[must_use]
+pub fn feature_for(number: EntryNumber) -> Feature {
+    if number <= HIGHEST { Feature::Skips } else { Feature::FarSkips }
+}
 
 /// A skip, as it is recorded among the feature versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,7 +48,7 @@ impl Skip {
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         let (after, ahead) = Record::Skip.text_of(name)?.split_once(' ')?;
-        let ahead = ahead.parse().ok().filter(|ahead| *ahead <= HIGHEST.0)?;
+        let ahead = ahead.parse().ok().filter(|ahead| *ahead <= FARTHEST.0)?;
         Some(Skip { after: Index(after.parse().ok()?), ahead })
     }
 }

@@ -55,7 +55,8 @@ async fn clients_that_have_seen_more_learn_it_and_no_lock_has_two_holders() {
     cluster.start_stopped().await;
     let new = cluster.client().await.expect("connected");
     let lock: DistributedLock = new.lock("/lock").await.expect("opens");
-    let again = lock.try_lock().await.expect("answered").expect("nobody has it in the older state");
+    assert!(lock.try_lock().await.is_err_and(|error| error.is_not_done()), "the waiting period has begun");
+    let again = lock.lock().await.expect("nobody has it in the older state");
     assert_eq!(guard.valid_for(), Duration::ZERO, "two clients hold one lock");
     assert!(again.valid_for() > Duration::ZERO);
     assert!(changes.next().await.is_err());

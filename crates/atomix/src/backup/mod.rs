@@ -9,6 +9,9 @@
 //!
 //! To create a new cluster from the custom storage of a stopped server, use [`restore_between`].
 //!
+//! Entries that have expired since the backup remain expired. Use [`Restore`] to find out what expired, or to
+//! bring those entries back.
+//!
 //! This example writes a backup, verifies it, and restores it into a new data directory:
 //!
 //! ```no_run
@@ -26,6 +29,7 @@
 //! [`Atomix::save_backup`]: crate::Atomix::save_backup
 //! [`Atomix::back_up_to`]: crate::Atomix::back_up_to
 
+mod aging;
 mod contents;
 mod destination;
 mod error;
@@ -35,6 +39,7 @@ mod own_storage;
 mod restoring;
 mod writing;
 
+pub use self::aging::{Restore, Restored};
 #[doc(hidden)]
 pub use self::contents::Contents;
 pub use self::destination::Saved;

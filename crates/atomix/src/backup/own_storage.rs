@@ -4,11 +4,11 @@ use std::io::Read;
 
 use atomix_protocol::EntryId;
 use atomix_resource::Registry;
-use atomix_server::{Remains, ServerError};
+use atomix_server::Remains;
 use atomix_storage::Storage;
 
-use super::BackupError;
-use super::restoring::read;
+use super::aging::failure;
+use super::{BackupError, Restore};
 use crate::Error;
 use crate::families::families;
 
@@ -32,11 +32,11 @@ use crate::families::families;
 /// Returns [`BackupError::Directory`] if the storage isn't empty or fails. Also fails for the same reasons as
 /// [`verify`](super::verify).
 pub fn restore_into(
-    mut backup: impl Read,
+    backup: impl Read,
     storage: Box<dyn Storage>,
     register: impl FnOnce(Registry) -> Registry,
 ) -> Result<EntryId, BackupError> {
-    fill(storage, read(&mut backup)?.0, register(families()))
+    Ok(Restore::new().to_storage(backup, storage, register)?.last_entry())
 }
 
 /// Creates a new single-server cluster from a stopped server's data. The data is read from `source` and
@@ -53,21 +53,11 @@ pub fn restore_into(
 /// same reasons as [`restore_into`].
 pub fn restore_between(
     mut source: Box<dyn Storage>,
-    storage: Box<dyn Storage>,
+    mut storage: Box<dyn Storage>,
     register: impl FnOnce(Registry) -> Registry,
 ) -> Result<EntryId, BackupError> {
     let remains =
         Remains::of(&mut *source).map_err(|error| BackupError::Directory(Error::opening(None, error)))?;
-    fill(storage, remains, register(families()))
-}
-
-fn fill(
-    mut storage: Box<dyn Storage>,
-    remains: Remains,
-    mut machine: Registry,
-) -> Result<EntryId, BackupError> {
-    atomix_server::restore(remains, &mut *storage, &mut machine).map_err(|error| match error {
-        ServerError::Restore(reason) => BackupError::Unreadable(reason),
-        error => BackupError::Directory(Error::starting(None, error)),
-    })
+    atomix_server::restore(remains, &mut *storage, &mut register(families()))
+        .map_err(|error| failure(None, error))
 }

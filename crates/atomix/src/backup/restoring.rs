@@ -10,9 +10,10 @@ use atomix_protocol::EntryId;
 use atomix_resource::Registry;
 use atomix_server::{Remains, ServerError};
 use atomix_session::table::Restored;
+use atomix_storage::Storage;
 use atomix_storage_file::{ReadOnlyStorage, UnfinishedDirectory};
 
-use super::{BackupError, Header, format};
+use super::{BackupError, Header, Restore, format};
 use crate::families::families;
 use crate::{ClusterId, Error, Index, ResourceSize};
 
@@ -135,6 +136,10 @@ fn summarize(remains: Remains, header: Header, mut registry: Registry) -> Result
 /// The new cluster rejects the old cluster's servers and clients. Its fencing tokens are greater than all
 /// tokens that the old cluster issued.
 ///
+/// Entries that have expired since a backup was taken remain expired, as described for [`Restore`]. A data
+/// directory doesn't record the date, so its TTLs and delays continue where they were when its server
+/// stopped.
+///
 /// Use `register` to add your custom resource types. If you have none, pass `|registry| registry`. This
 /// function blocks while it reads and writes.
 ///
@@ -163,7 +168,9 @@ pub fn restore(
     let mut storage = ReadOnlyStorage::open(source).map_err(opening)?;
     let directory = create(data_dir)?;
     let remains = Remains::of(&mut storage).map_err(opening)?;
-    fill(directory, remains, register(families())).map_err(|error| match error {
+    let restore =
+        |storage: &mut dyn Storage| atomix_server::restore(remains, storage, &mut register(families()));
+    fill(directory, restore).map_err(|error| match error {
         ServerError::Restore(_) => Error::starting(Some(source), error),
         error => Error::starting(Some(data_dir), error),
     })
@@ -177,20 +184,11 @@ pub fn restore(
 /// Returns [`BackupError::Directory`] if `data_dir` isn't empty or can't be written. Also fails for the same
 /// reasons as [`verify`].
 pub fn restore_from(
-    mut backup: impl Read,
+    backup: impl Read,
     data_dir: impl AsRef<Path>,
     register: impl FnOnce(Registry) -> Registry,
 ) -> Result<EntryId, BackupError> {
-    let data_dir = data_dir.as_ref();
-    // Claim the directory before reading the stream, which may be slow. Otherwise, a server could form an
-    // empty cluster in the directory in the meantime.
-    let directory =
-        refuse_occupied(data_dir).and_then(|()| create(data_dir)).map_err(BackupError::Directory)?;
-    let (remains, _) = read(&mut backup)?;
-    fill(directory, remains, register(families())).map_err(|error| match error {
-        ServerError::Restore(reason) => BackupError::Unreadable(reason),
-        error => BackupError::Directory(Error::starting(Some(data_dir), error)),
-    })
+    Ok(Restore::new().to_directory(backup, data_dir, register)?.last_entry())
 }
 
 pub(super) fn read(backup: &mut dyn Read) -> Result<(Remains, Header), BackupError> {
@@ -199,7 +197,7 @@ pub(super) fn read(backup: &mut dyn Read) -> Result<(Remains, Header), BackupErr
     Ok((Remains { snapshot: Some((header.meta.clone(), state.into())), entries: Vec::new() }, header))
 }
 
-fn refuse_occupied(data_dir: &Path) -> Result<(), Error> {
+pub(super) fn refuse_occupied(data_dir: &Path) -> Result<(), Error> {
     let problem = if data_dir.exists() && !data_dir.is_dir() {
         "exists and is not a directory".into()
     } else {
@@ -217,18 +215,18 @@ fn refuse_occupied(data_dir: &Path) -> Result<(), Error> {
     Err(Error::Settings(format!("{} {problem}: {remedy}", data_dir.display())))
 }
 
-fn create(data_dir: &Path) -> Result<UnfinishedDirectory, Error> {
+pub(super) fn create(data_dir: &Path) -> Result<UnfinishedDirectory, Error> {
     UnfinishedDirectory::create(data_dir).map_err(|error| Error::opening(Some(data_dir), error))
 }
 
-fn fill(
+/// Calls `restore` with the directory's storage, and marks the directory as finished if it succeeds.
+pub(super) fn fill<T>(
     directory: UnfinishedDirectory,
-    remains: Remains,
-    mut machine: Registry,
-) -> Result<EntryId, ServerError> {
+    restore: impl FnOnce(&mut dyn Storage) -> Result<T, ServerError>,
+) -> Result<T, ServerError> {
     let mut storage = directory.storage().map_err(ServerError::Storage)?;
-    let last = atomix_server::restore(remains, &mut storage, &mut machine)?;
+    let restored = restore(&mut storage)?;
     drop(storage);
     directory.finish().map_err(ServerError::Storage)?;
-    Ok(last)
+    Ok(restored)
 }

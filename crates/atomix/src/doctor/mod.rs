@@ -216,6 +216,7 @@ impl Doctor {
         setup::examine(&evidence, &mut findings);
         certificates::examine(&evidence, &self.thresholds, &mut findings);
         findings.extend(backups::examine(&evidence, &self.thresholds));
+        findings.extend(backups::waiting_period(&evidence));
         copies::examine(&evidence, &mut findings);
         resources::examine(&evidence, &self.thresholds, &mut findings);
         shards::examine(&mut evidence, &mut findings);

@@ -177,6 +177,8 @@ pub enum Subject {
     OldBackup,
     /// Some shards remain without a working owner.
     IdleShards,
+    /// The cluster was just restored or copied, so it doesn't grant locks, permits, leadership or tasks yet.
+    WaitingPeriod,
 }
 
 impl fmt::Display for Subject {
@@ -209,6 +211,7 @@ impl fmt::Display for Subject {
             Subject::SickInstance => "sick-instance",
             Subject::OldBackup => "old-backup",
             Subject::IdleShards => "idle-shards",
+            Subject::WaitingPeriod => "waiting-period",
         })
     }
 }

@@ -3,5 +3,6 @@
 //! All tests share one executable, because each additional executable would have to be linked separately.
 
 mod numbers;
+mod restores;
 mod stored_values;
 mod threads;

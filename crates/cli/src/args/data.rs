@@ -292,7 +292,7 @@ pub(crate) enum Long {
     Watch {
         #[command(flatten)]
         at: At,
-        /// Print JSON. The output is the same as without this flag: one number per line
+        /// Print JSON, in which an ID is a number, or a string if it is 2^53 or more
         #[arg(long)]
         json: bool,
     },
@@ -320,7 +320,7 @@ pub(crate) enum Ids {
         /// Number of IDs to generate
         #[arg(long, value_name = "NUMBER", default_value = "1")]
         count: u64,
-        /// Put each ID in quotes, so that JSON parsers don't round large IDs
+        /// Put every ID in quotes, so that small and large IDs have the same JSON type
         #[arg(long)]
         quoted: bool,
         /// Print JSON. The output is the same as without this flag: one number per line

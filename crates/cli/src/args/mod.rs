@@ -292,7 +292,12 @@ Example of starting the restored server:
   atomix serve --listen 127.0.0.1:8701 --seeds 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703 --cluster-name shop --data-dir data/new
 
 The restored cluster serves reads and writes immediately. It grants no locks for the first 30s, or
-for --longest-session-timeout if you lower that, because old clients may still hold them.
+for --longest-session-timeout if you lower that, because old clients may still hold them. A call
+that would time out before then fails immediately, and reports how long remains.
+
+The backup's age counts toward TTLs and delays, so entries that have expired since the backup remain
+expired, and the command lists them by resource. Check this machine's clock first. A data directory
+doesn't record the date, so its TTLs and delays continue where they were when its server stopped.
 
 If you use fixed roles, start the restored server with only its own address in --bootstrap, and
 start the others with --join.
@@ -311,6 +316,10 @@ The servers get new IDs, so update any certificate or script that has one.")]
         /// Data directory to create. If it already exists, it must be empty
         #[arg(long, value_name = "DIRECTORY")]
         data_dir: PathBuf,
+        /// Give entries the TTLs, and tasks the delays, that they had in the backup, instead of subtracting
+        /// the backup's age. This brings back entries that have expired since
+        #[arg(long)]
+        keep_ttls: bool,
     },
     /// Shows the state of every server (use `doctor` to diagnose a problem)
     #[command(after_help = "\

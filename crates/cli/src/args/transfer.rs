@@ -72,7 +72,11 @@ cluster changes the origins, so you must then retry with the original file inste
 Imported entries get new versions, and imported tasks get new IDs. Before it imports from another
 cluster, the command raises this cluster's fencing tokens and IDs above the exported ones, which
 needs the `manage` permission at /. Otherwise, you only need permission to make the same writes. The
-command keeps a copy of its input in TMPDIR.")]
+command keeps a copy of its input in TMPDIR.
+
+If the exported cluster was ever restored from a backup, raising the tokens permanently pushes all
+task IDs and generated IDs in this cluster past 2^53, which JavaScript can only read as strings. If
+this cluster has other data, the import therefore fails unless you pass --allow-large-ids.")]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct Import {
     /// File written by `atomix export`, or `-` for standard input
@@ -101,6 +105,10 @@ pub(crate) struct Import {
     /// Don't advance this cluster's fencing tokens and IDs past those of the exported cluster
     #[arg(long)]
     pub(crate) allow_lower_tokens: bool,
+    /// Raise this cluster's IDs past 2^53 if the export requires it, even if other applications use the
+    /// cluster
+    #[arg(long, conflicts_with = "allow_lower_tokens")]
+    pub(crate) allow_large_ids: bool,
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,

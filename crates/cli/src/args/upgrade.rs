@@ -53,8 +53,9 @@ Lines of the output:
   held                     How long the hold has been in place, and what created it.
   ends                     When the hold ends.
   hold-upgrades            The longest --hold-upgrades setting among the voters and standbys.
-  changes not enabled yet  The internal names of the new version's features, and the resource types
-                           that it changes. These keep their old behavior until the upgrade is finished.
+  changes not enabled yet  The new version's features, and the resource types that it changes. These
+                           keep their old behavior until the upgrade is finished. A second table
+                           explains each of them.
   waiting for              Members that don't support those changes yet, or aren't responding.")]
     Status(ClusterQuery),
     /// Enables the new features that all members support, and ends the hold. This can't be undone

@@ -319,6 +319,7 @@ fn resource(error: &ResourceError) -> (Exit, &'static str) {
         ResourceError::NotDone(NotDone::Forbidden | NotDone::TooManyResources | NotDone::TooManyHandles) => {
             "nothing was changed"
         }
+        ResourceError::NotDone(NotDone::WaitingPeriod { .. }) => "retry after that time, or wait longer",
         ResourceError::NotDone(_) => "you can safely retry",
         _ => "nothing was changed",
     };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use atomix::Error;
-use atomix::upgrade::{Hold, HoldStatus, UpgradeAction, UpgradeStatus, request_over};
+use atomix::upgrade::{Hold, HoldStatus, UpgradeAction, UpgradeStatus, describe, request_over};
 use serde_json::{Value, json};
 
 use crate::args::{ClusterQuery, Upgrade};
@@ -87,7 +87,13 @@ fn as_text(status: &UpgradeStatus) -> String {
     }
     facts.row(["changes not enabled yet", &list(&status.pending)]);
     facts.row(["waiting for", &list(&status.waiting_for)]);
-    facts.to_string().trim_end().into()
+    let mut changes = Table::new(["change", "what it does"]);
+    let names = Vec::from_iter(status.switched_on.iter().chain(&status.pending));
+    for name in &names {
+        changes.row([name.as_str(), &describe(name)]);
+    }
+    let text = if names.is_empty() { facts.to_string() } else { format!("{facts}\n{changes}") };
+    text.trim_end().into()
 }
 
 fn as_json(status: &UpgradeStatus) -> Value {
@@ -106,4 +112,26 @@ fn as_json(status: &UpgradeStatus) -> Value {
         "waiting_for": status.waiting_for,
         "switched_on": status.switched_on,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_change_is_explained() {
+        let mut status = UpgradeStatus::default();
+        assert!(!as_text(&status).contains("what it does"));
+        status.pending =
+            ["(0.2.0 skips)", "(9.0.0 later)", "std/queue", "seats (revision)"].map(Into::into).into();
+        let text = as_text(&status);
+        for words in [
+            "tokens skip ahead, so that they don't repeat those of another cluster.\n",
+            "newer version",
+            "new operations",
+            "code revision",
+        ] {
+            assert!(text.contains(words), "{words} in {text}");
+        }
+    }
 }

@@ -91,7 +91,7 @@ fn print_handover(path: &str, handover: &Handover, is_json: bool) {
             json!({
                 "session": holder.session,
                 "client": holder.client.as_ref().map(client_json),
-                "token": holder.token,
+                "token": atomix_http::json::TaskNumber(holder.token.0),
                 "grace_ms": milliseconds(holder.grace),
                 "session_timeout_ms": milliseconds(holder.session_timeout),
             })

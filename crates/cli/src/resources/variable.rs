@@ -5,7 +5,7 @@ use atomix::{DistributedIdGenerator, DistributedLong, DistributedValue};
 use atomix_http::json::MAX_EXACT;
 
 use crate::args::{Ids, Long, NumberAt, ResourceQuery, Value, ValueAt};
-use crate::exit::{Result, ensure, note, print, say};
+use crate::exit::{Result, ensure, print, say};
 use crate::output::text::change_line;
 use crate::resources::values::{print_values, read};
 
@@ -65,17 +65,10 @@ pub(crate) async fn run_long(args: Long) -> Result {
 /// Runs `atomix ids`.
 pub(crate) async fn run_ids(Ids::Next { at, count, quoted, json }: Ids) -> Result {
     at.open(async |ids: DistributedIdGenerator| {
-        let quote = if quoted { "\"" } else { "" };
-        let mut greatest = 0;
         for _ in 0..count {
-            greatest = ids.next_id().await?;
-            say!("{quote}{greatest}{quote}");
-        }
-        if json && !quoted && greatest > MAX_EXACT {
-            note(
-                "warning: JavaScript and jq may round IDs this large, which can make different IDs look \
-                the same: use --quoted",
-            );
+            let id = ids.next_id().await?;
+            let quote = if quoted || (json && id > MAX_EXACT) { "\"" } else { "" };
+            say!("{quote}{id}{quote}");
         }
         Ok(())
     })

@@ -162,8 +162,13 @@ fn records(kind: Kind, source: u64, mut state: Stored, now: ClusterTime) -> Resu
         Kind::Queue => {
             let queue = stored_queue_with_ids(state, now)?;
             let (is_configured, is_paused) = (queue.is_configured, queue.is_paused);
-            let has_setup = is_configured || is_paused || queue.settings != QueueSettings::default();
-            let setup = QueueSetup { settings: queue.settings.into(), is_configured, is_paused };
+            let resumes_in_ms = queue.resumes_in.map(milliseconds).filter(|left| *left > 0);
+            let has_setup = is_configured
+                || is_paused
+                || resumes_in_ms.is_some()
+                || queue.settings != QueueSettings::default();
+            let setup =
+                QueueSetup { settings: queue.settings.into(), is_configured, is_paused, resumes_in_ms };
             let first = has_setup.then_some(Ok(Record::Settings(setup))).into_iter();
             let origin = move |id| Origin { queue: source, id };
             let queued = queue

@@ -99,6 +99,8 @@ pub(super) struct Settings {
     pub(super) configured: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) paused: bool,
+    #[serde(default, with = "exact", skip_serializing_if = "is_default")]
+    pub(super) resumes_in_ms: Option<u64>,
 }
 
 #[derive(PartialEq, Serialize, Deserialize)]

@@ -84,6 +84,8 @@ pub(super) struct QueueSetup {
     pub(super) settings: RatedSettings,
     pub(super) is_configured: bool,
     pub(super) is_paused: bool,
+    /// The time that remains of a pause that has a duration.
+    pub(super) resumes_in_ms: Option<u64>,
 }
 
 impl Record {
@@ -256,6 +258,7 @@ fn settings_line(path: String, setup: QueueSetup) -> line::Settings {
         rate_limit: rate.map(|(tasks, period)| RateLimit { tasks, period_ms: milliseconds(period) }),
         configured: setup.is_configured,
         paused: setup.is_paused,
+        resumes_in_ms: setup.resumes_in_ms,
     }
 }
 
@@ -269,7 +272,12 @@ fn setup_of(line: &line::Settings) -> QueueSetup {
     settings = line.time_limit_ms.map_or(settings, |limit| settings.time_limit(ms(limit)));
     settings =
         line.rate_limit.as_ref().map_or(settings, |rate| settings.rate_limit(rate.tasks, ms(rate.period_ms)));
-    QueueSetup { settings: settings.into(), is_configured: line.configured, is_paused: line.paused }
+    QueueSetup {
+        settings: settings.into(),
+        is_configured: line.configured,
+        is_paused: line.paused,
+        resumes_in_ms: line.resumes_in_ms,
+    }
 }
 
 fn task_line(path: String, record: TaskRecord, origin: Option<Origin>) -> line::Task {

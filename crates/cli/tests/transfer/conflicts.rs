@@ -64,6 +64,21 @@ async fn a_queue_in_use_keeps_its_settings_and_its_keys() {
 }
 
 #[tokio::test]
+async fn a_timed_pause_ends_at_its_original_time() {
+    let (_cluster, shell) = served().await;
+    shell.out("tasks submit /mails ada").await;
+    shell.out("tasks pause /mails --for 2h").await;
+    let export = shell.out("export /mails").await;
+    import(&shell, &export, "--to /copy", 0).await;
+    let left = shell.json("tasks status /copy --json").await["resumes_in_ms"].as_u64();
+    assert!((Some(3_600_000)..=Some(7_200_000)).contains(&left), "{left:?}");
+    let (header, lines) = export.split_once('\n').expect("a header");
+    let (start, _) = header.split_once(r#""time""#).expect("a time");
+    import(&shell, &format!("{start}\"time\":\"2020-01-01T00:00:00Z\"}}\n{lines}"), "--to /late", 0).await;
+    assert_eq!(shell.json("tasks status /late --json").await["paused"], false);
+}
+
+#[tokio::test]
 async fn a_later_export_adds_only_the_tasks_that_are_missing() {
     let (_cluster, shell) = served().await;
     import(&shell, ITEMS, "", 0).await;
@@ -94,11 +109,11 @@ async fn an_older_export_brings_back_a_task_that_a_newer_one_lacked() {
 }
 
 #[tokio::test]
-async fn the_export_of_a_restored_cluster_stops_only_for_an_id_beyond_reach() {
+async fn an_export_beyond_reach_stops_only_for_an_id_beyond_reach() {
     let (_cluster, shell) = served().await;
-    let header = r#"{"type":"export","format":1,"path":"/","cluster":"c","index":220000000000000}"#;
+    let header = r#"{"type":"export","format":1,"path":"/","cluster":"c","index":4000000000000000}"#;
     let early = 200_u64 << 12;
-    let late = 219_999_999_999_999_u64 << 12;
+    let late = 3_999_999_999_999_999_u64 << 12;
     for (id, code, words) in [(late, 1, "may be such an ID"), (early, 0, "warning")] {
         let order = format!(r#"{{"type":"map","path":"/m","key":"order-{id}","value":1798751729000}}"#);
         shell.write("input", [header, &order, r#"{"type":"end"}"#].join("\n"));
@@ -135,11 +150,8 @@ async fn an_export_names_what_it_leaves_out_and_an_import_keeps_ids_rising() {
     export.check(0, &["/team/lock (lock)"]);
     // The index of a cluster that was restored.
     second.write("far", export.out.replace(r#""index":"#, r#""index":22"#));
-    second
-        .run("import far")
-        .await
-        .check(1, &["/team/lock", "--allow-lower-tokens", "is safe only if", "atomix restore"]);
     second.run("import far --to /other --allow-lower-tokens").await.check(0, &[]);
+    second.run("import far").await.check(1, &["/other/count", "--allow-large-ids", "is safe only if"]);
     second.run("import plain --to /other").await.check(0, &["raise this cluster's IDs"]);
     assert_eq!(second.out("list").await, "/other/count\tlong\n");
     let next: u64 = second.out("ids next /other/ids").await.trim().parse().expect("an id");

@@ -65,16 +65,17 @@ fn digits(number: &Value) -> String {
     number.as_str().map_or_else(|| number.to_string(), Into::into)
 }
 
-/// Checks that each integer fits into a float, or has its digits beside it.
+/// Checks that each integer fits into a float, and that each `_text` field repeats its number.
 pub(super) fn assert_exact(place: &str, json: &Value) {
     match json {
         Value::Object(fields) => {
             for (name, value) in fields {
-                match fields.get(&format!("{name}_text")).and_then(Value::as_str) {
-                    Some(text) => assert_eq!(text, digits(value), "{place}: {name}"),
-                    // Some file systems claim exabytes.
-                    None if name.starts_with("disk_") => {}
-                    None => assert_exact(&format!("{place}: {name}"), value),
+                if let Some(text) = fields.get(&format!("{name}_text")).and_then(Value::as_str) {
+                    assert_eq!(text, digits(value), "{place}: {name}");
+                }
+                // Some file systems claim exabytes.
+                if !name.starts_with("disk_") {
+                    assert_exact(&format!("{place}: {name}"), value);
                 }
             }
         }
@@ -184,7 +185,8 @@ async fn the_text_of_an_id_names_one_task_of_a_batch() {
         assert_exact(line, &shell.json(&format!("{line} -o json")).await);
     }
     assert!(shell.out(&format!("txn {SUBMISSION}")).await.contains("\ttrue\n"));
-    shell.run("ids next /ids --json").await.check(0, &["--quoted"]);
+    assert!(shell.json("ids next /ids --json").await.is_string());
+    assert!(shell.out("ids next /ids").await.trim().parse::<u64>().is_ok());
 
     cluster.kill(0).await.expect("killed");
     for verb in ["inspect", "dump"] {

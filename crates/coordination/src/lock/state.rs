@@ -39,6 +39,11 @@ impl Resource for Lock {
             },
         }),
         presence_changed: Some(|lock, cx| lock.0.serve(cx)),
+        wait_of: |command, body| match command {
+            Acquire::NUMBER => Some(postcard::from_bytes::<Acquire>(body).ok()?.wait),
+            Share::NUMBER => Some(postcard::from_bytes::<Share>(body).ok()?.wait),
+            _ => None,
+        },
         ..Hooks::NONE
     };
     type Operations = LockOperations;

@@ -5,16 +5,21 @@
 //! election to voters that have one. A server that follows a leader drops its doubt, because either that
 //! leader logged a period or the cluster kept running.
 //!
+//! A request for a grant that would time out during the period is rejected immediately, with the time that is
+//! left. Other requests enter the log as usual, and their clients wait before they use the grant.
+//!
 //! The period is measured in cluster time, so every later leader continues it. It is stored as a record among
 //! the feature versions, which every release preserves without interpreting it. The period therefore works
 //! during an upgrade hold, and doesn't prevent a rollback.
 
 use core::time::Duration;
 
+use atomix_protocol::client::NotLogged;
 use atomix_protocol::feature::Record;
 use atomix_protocol::session::{RaiseLevel, SessionEntry};
-use atomix_protocol::{ClusterTime, EntryId, EntryKind, Index, Term, limits};
+use atomix_protocol::{ClusterTime, EntryId, EntryKind, Index, LinkId, SessionId, Term, limits};
 use atomix_raft::{Refused, Role};
+use bytes::Bytes;
 
 use crate::admission::doubters;
 use crate::admission::sessions::millis;
@@ -32,6 +37,8 @@ const ELECTIONS: u32 = 3;
 /// The number of times that the leader logs the cluster time during a period. Cluster time resumes from the
 /// last entry after all servers restart, so a restart repeats at most one such step.
 const STEPS: u64 = 30;
+/// The lowest feature level of a client that understands [`NotLogged::WaitingPeriod`].
+const REJECTION_LEVEL: u32 = 11;
 
 /// The possibility that this server's log lost entries that clients still rely on.
 #[derive(Debug, Default)]
@@ -217,6 +224,33 @@ pub(crate) fn time_left(node: &Node) -> Duration {
         return length(&node.options);
     }
     node.levels.wait.map_or(Duration::ZERO, |wait| wait.end(&node.options).since(raft.cluster_time(node.now)))
+}
+
+/// Returns [`time_left`] in seconds, rounded up.
+pub(crate) fn seconds_left(node: &Node) -> u64 {
+    millis(time_left(node)).div_ceil(1_000)
+}
+
+/// Rejects a request for a grant if it would time out before the period ends.
+pub(crate) fn check_wait(
+    node: &Node,
+    state: HasState,
+    link: LinkId,
+    session: SessionId,
+    command: &Bytes,
+) -> Result<(), NotLogged> {
+    let left = seconds_left(node);
+    let is_too_short = left > 0
+        && node.links.link(link).is_some_and(|link| link.feature_level >= REJECTION_LEVEL)
+        && node
+            .machine
+            .get(state)
+            .wait_limit(session, command)
+            .is_some_and(|limit| limit <= Duration::from_secs(left));
+    if is_too_short {
+        return Err(NotLogged::WaitingPeriod { seconds_left: left.try_into().unwrap_or(u32::MAX) });
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use super::Leader;
 use super::queueing::Command;
 use crate::admission::conditions::Conditions;
 use crate::admission::quotas::{self, Quota};
-use crate::admission::{access, limits};
+use crate::admission::{access, limits, waiting_period};
 use crate::disk;
 use crate::node::Node;
 use crate::node::accounts::Amounts;
@@ -256,6 +256,7 @@ fn admit_command(
         if let Some(reason) = check_kind_levels(node, state, header.session, body) {
             return Err(reason);
         }
+        waiting_period::check_wait(node, state, id, header.session, body)?;
         check_space(node, state, conditions, header.session, body)?;
     }
     // The session table stores at most `window` responses per session, and wouldn't apply a command that

@@ -26,13 +26,14 @@ use crate::reports::audit;
 /// leader fails before that, its successor therefore logs the skip.
 pub(super) fn first_number(node: &Node, state: HasState, raised: &[KindLevel]) -> Option<EntryNumber> {
     let is_new = node.table.get(state).levels().iter().all(|(name, _)| is_feature(name) || is_record(name));
-    let can_skip = is_enabled(node, state) || raised.iter().any(|level| level.kind == Feature::Skips.name());
+    let can_skip = is_enabled(node, state, Feature::Skips)
+        || raised.iter().any(|level| level.kind == Feature::Skips.name());
     let (number, read_at) = node.options.clock_number.filter(|_| is_new && can_skip)?;
     Some(number.plus(millis(node.now.since(read_at))).min(skip::HIGHEST))
 }
 
-fn is_enabled(node: &Node, state: HasState) -> bool {
-    node.table.get(state).levels().of(Feature::Skips.name()) > 0
+fn is_enabled(node: &Node, state: HasState, feature: Feature) -> bool {
+    node.table.get(state).levels().of(feature.name()) > 0
 }
 
 impl Leader {
@@ -44,7 +45,7 @@ impl Leader {
         link: LinkId,
         past: EntryNumber,
     ) {
-        let is_possible = is_enabled(node, state) && past <= skip::HIGHEST;
+        let is_possible = is_enabled(node, state, skip::feature_for(past)) && past <= skip::FARTHEST;
         if is_possible && past > node.table.get(state).applied_number() {
             if self.skip_past(node, state, past).is_err() {
                 // The redirect makes the client retry.

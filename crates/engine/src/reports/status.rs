@@ -93,6 +93,7 @@ pub(crate) fn named_counters(node: &Node) -> Vec<(String, u64)> {
         ("automatic_roles", node.options.autopilot.is_some().into()),
         ("upgrade_held", node.levels.hold.is_some().into()),
         ("upgrade_held_seconds", node.hold().map_or(0, |hold| hold.age.as_secs())),
+        ("waiting_period_seconds", crate::admission::waiting_period::seconds_left(node)),
         ("follower_reads_total", node.stats.follower_reads),
         ("slow_calls_total", node.stats.slow_calls),
         ("call_running_ms", crate::admission::sessions::millis(node.call_watch.running())),

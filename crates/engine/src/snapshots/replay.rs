@@ -1,9 +1,12 @@
-//! Applies log entries without a running server, as part of a restore.
+//! Applies log entries and advances time without a running server, as part of a restore.
+
+use core::time::Duration;
 
 use atomix_protocol::Entry;
 use atomix_session::StateMachine;
 use atomix_session::table::Table;
 
+use crate::node::holds::LoggedHold;
 use crate::node::levels::MemberLevels;
 
 /// Applies entries to a state that is either empty or was loaded from a snapshot.
@@ -20,4 +23,14 @@ pub fn replay(table: &mut Table, machine: &mut dyn StateMachine, entries: &[Entr
         levels.follow(table.levels())?;
     }
     Ok(())
+}
+
+/// Advances the cluster time of a restored state, by applying up to `max_entries` entries (T4).
+///
+/// An upgrade hold keeps the time that it had left, because its end can't be undone.
+pub fn skip_time(table: &mut Table, machine: &mut dyn StateMachine, by: Duration, max_entries: u64) {
+    if let Some(hold) = LoggedHold::find(table.levels()) {
+        table.rename_record(&hold.name(), LoggedHold { since: hold.since.plus(by), ..hold }.name());
+    }
+    table.skip_time(by, max_entries, machine);
 }

@@ -71,7 +71,8 @@ pub(crate) struct Store {
     pub(super) due: Deadlines<Due>,
     /// The ID of the import in progress, if any.
     pub(super) import: Option<u64>,
-    /// The time when the last import finished. The TTLs of imported leases count from this time.
+    /// The time when the last import finished, or to which a restore advanced. No lease expires less than its
+    /// TTL after this time.
     pub(super) opened: ClusterTime,
 }
 
@@ -152,6 +153,8 @@ impl Resource for Store {
         state_size: Some(Self::state_size),
         leader_changed: Some(Self::leader_changed),
         restored_at: Some(Self::restored_at),
+        // A lease may protect a lock whose holder kept renewing it after the backup.
+        before_time_skip: Some(|store, cx, by| store.opened = cx.time().plus(by)),
         read_in_pieces: Hooks::IN_PIECES,
         ..Hooks::NONE
     };

@@ -64,7 +64,8 @@ pub(crate) fn routes() -> Routes {
 #[into_params(parameter_in = Query)]
 struct Wait {
     /// How long to wait, in milliseconds. By default, the request doesn't wait. The server limits the wait to
-    /// 30 seconds or four times the session's `ttl_ms`, whichever is shorter.
+    /// 30 seconds or four times the session's `ttl_ms`, whichever is shorter. If the wait would end during
+    /// the waiting period after a restore, the request fails immediately with status 503.
     wait_ms: Option<u64>,
 }
 

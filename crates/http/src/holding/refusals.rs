@@ -1,6 +1,11 @@
 //! Builds the errors for requests that involve a session or something that it holds.
 
+use std::time::Duration;
+
+use atomix::NotDone;
+
 use super::rejection::Rejection;
+use crate::json::milliseconds;
 use crate::problem::{Code, Problem, Reason};
 
 pub(super) fn gone() -> Problem {
@@ -23,6 +28,12 @@ pub(super) fn unconfirmed() -> Problem {
     let detail = "the session couldn't be confirmed with the cluster's leader. Retry the request; if \
         `valid_for_ms` runs out first, stop using everything the session holds";
     Problem::new(Code::Unavailable, detail)
+}
+
+pub(super) fn waiting_period(left: Duration) -> Problem {
+    let seconds_left = milliseconds(left).div_ceil(1_000).max(1).try_into().unwrap_or(u32::MAX);
+    let problem = Problem::new(Code::Unavailable, NotDone::WaitingPeriod { seconds_left });
+    Problem { retry_after: Some(left), ..problem.because(Reason::WaitingPeriod) }
 }
 
 pub(super) fn too_many_sessions(max: usize) -> Problem {

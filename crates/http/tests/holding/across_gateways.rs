@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use serde_json::json;
 
 use super::{CURRENT, LONG, SHORT, as_of_0_1_3, eventually, numbered_session, session, until, until_waiters};
-use crate::support::{Http, World};
+use crate::support::{Http, World, timed};
 
 const LOCK: &str = "/v1/locks/holder/l";
 
@@ -224,6 +224,46 @@ async fn a_cluster_from_a_backup_serves_no_session_of_the_old_one() {
     let reply = until(async || Some(holder.put(CURRENT, "").await).filter(|it| it.status != 503)).await;
     assert_eq!(reply.problem(), (410, "session-ended"));
     drop(eventually(restored.lock("/l").await.unwrap().lock()).await.unwrap());
+}
+
+/// Backs up a cluster, and restores the backup once it is `age` old in real time.
+async fn restored(old: &World, age: Duration) -> (World, tempfile::TempDir) {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("backup");
+    old.atomix.save_backup(&file).await.unwrap();
+    std::thread::sleep(age);
+    atomix::restore(&file, folder.path().join("server-0"), |registry| registry).unwrap();
+    (World::in_memory(Cluster::dev(1).data_dir(folder.path()), |_| ()).await, folder)
+}
+
+#[tokio::test(start_paused = true)]
+async fn t4_the_age_of_a_backup_does_not_count_against_a_session() {
+    let old = World::in_memory(Cluster::dev(1), |_| ()).await;
+    session(&old.http, 100_000).await.put(LOCK, "").await.ok();
+    let (new, _folder) = restored(&old, Duration::from_secs(4)).await;
+    let lock = new.atomix.lock("/l").await.unwrap();
+    let (guard, waited_ms) = timed(lock.lock()).await;
+    assert!(guard.is_ok() && waited_ms > 98_000, "{waited_ms}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn s13_only_a_request_that_would_end_in_the_waiting_period_fails() {
+    let (new, _folder) = restored(&World::in_memory(Cluster::dev(1), |_| ()).await, Duration::ZERO).await;
+    let caller = session(&new.http, 10_000).await;
+    for reply in [
+        caller.put(LOCK, "").await,
+        caller.put(&format!("{LOCK}?wait_ms=20000"), "").await,
+        caller.with("idempotency-key", "a").post("/v1/tasks/take/t?wait_ms=1000", "").await,
+        caller.put(CURRENT, "").await,
+    ] {
+        assert_eq!(reply.problem(), (503, "unavailable"));
+        assert!(reply.json["reason"] == "waiting-period" && reply.json["effect"] == "not-done", "{reply:?}");
+        assert!((28..=30).contains(&reply.header("retry-after").parse::<u64>().unwrap()), "{reply:?}");
+    }
+    // This wait is longer than the session's TTL.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let (reply, waited_ms) = timed(caller.put(&format!("{LOCK}?wait_ms=30000"), "")).await;
+    assert!(reply.ok()["token"].is_u64() && waited_ms > 25_000, "{waited_ms}");
 }
 
 #[tokio::test(start_paused = true)]

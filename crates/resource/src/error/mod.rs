@@ -193,10 +193,16 @@ impl Display for ResourceError {
             Self::InUse(path) => write!(f, "{path} is in use"),
             Self::NotOpen => write!(f, "the resource is not open in this session"),
             Self::NotUnderstood { kind, operation } => {
+                // Only the author of a custom resource knows its operations by their numbers.
+                let call = if crate::state::resource::is_user_defined(kind) && !kind.contains(' ') {
+                    &format!("operation {operation} of {kind}")
+                } else {
+                    "this call"
+                };
                 write!(
                     f,
-                    "the cluster does not understand operation {operation} of a {kind}, because a server is \
-                     running a different version than this client or an upgrade is on hold; {UPGRADE_ADVICE}"
+                    "the cluster doesn't support {call} yet, because an upgrade is unfinished or on hold, or \
+                     the servers run a different version than this client; {UPGRADE_ADVICE}"
                 )
             }
             Self::PartlyDone(reason) => write!(f, "partly done: {reason}"),
@@ -312,6 +318,7 @@ impl ResourceError {
                     | NotDone::AnswerLost
                     | NotDone::Recovering
                     | NotDone::UnknownKind
+                    | NotDone::WaitingPeriod { .. }
             ),
             ResourceError::Unknown(_) | ResourceError::Lagged => true,
             _ => false,

@@ -1,6 +1,7 @@
 //! Extra callbacks that only built-in resource types provide to the registry and to handles.
 
 use std::io::Read;
+use std::time::Duration;
 
 use atomix_protocol::feature::Feature;
 use atomix_protocol::{ClusterTime, Index, Sequence, SessionId};
@@ -13,6 +14,7 @@ use super::size::{Measure, SizeChange, StateSize};
 use crate::state::delegation::Holdable;
 use crate::state::footprint::{KeysRead, KeysWritten};
 use crate::wire::fencing::FenceRefusal;
+use crate::wire::grant::Wait;
 
 /// Returns the keys that a query's response depends on, given the query's number, its body and its response
 /// if known. `None` stands for the whole state.
@@ -91,6 +93,12 @@ pub struct Hooks<R: Resource> {
     /// Called instead of [`Resource::cluster_restored`], with the first index of the new log as an additional
     /// argument.
     pub restored_at: Option<fn(&mut R, Index, u64)>,
+    /// Called before a restore advances cluster time by the given amount (T4). The resource must postpone the
+    /// deadlines that a client may have extended since the backup.
+    pub before_time_skip: Option<fn(&mut R, &mut Context<'_>, Duration)>,
+    /// Returns how long a command waits, if it requests a grant that its client has to release. The leader
+    /// rejects a request that would time out during the waiting period after a restore (S13).
+    pub wait_of: fn(u16, &Bytes) -> Option<Wait>,
     /// Returns a queue's statistics at the given time, for metrics and `atomix doctor`. This hook must not
     /// panic.
     pub queue_gauges: fn(&R, ClusterTime) -> Option<QueueGauges>,
@@ -136,6 +144,8 @@ impl<R: Resource> Hooks<R> {
         session_closes: None,
         leader_changed: None,
         restored_at: None,
+        before_time_skip: None,
+        wait_of: |_, _| None,
         queue_gauges: |_, _| None,
         holdable: None,
         presence_changed: None,

@@ -105,6 +105,19 @@ pub enum NotDone {
         "the cluster's state has reached its quota `max-state-bytes` or `max-state-memory`: remove data, or have an operator raise the quota"
     )]
     OverQuota,
+    /// The call asked for a lock, permits or a task, and would have timed out during the *waiting period*.
+    ///
+    /// After a cluster is restored or copied, clients may still hold locks that it has no record of. It
+    /// therefore waits before it grants any, for 30 seconds by default. Calls without a time limit keep
+    /// waiting instead of failing.
+    #[error(
+        "the cluster was just restored or copied, so it grants no locks, permits, leadership or tasks for \
+         another {seconds_left}s, in case earlier clients still hold them"
+    )]
+    WaitingPeriod {
+        /// The time until the period ends, rounded up.
+        seconds_left: u32,
+    },
 }
 
 impl HasEffect for SessionError {

@@ -150,6 +150,13 @@ pub trait StateMachine: Send {
         Ok(())
     }
 
+    /// Prepares a restored state for cluster time to skip ahead by the age of its backup (T4).
+    ///
+    /// The old cluster's clients may have kept renewing their locks after the backup, so the state machine
+    /// must postpone the deadlines that protect them.
+    #[doc(hidden)]
+    fn before_time_skip(&mut self, _cx: &mut Context<'_>, _by: Duration) {}
+
     /// Returns the value that readers in the server's process can access directly. The default implementation
     /// returns `None`, which means that local reads aren't supported.
     fn for_local_reads(&self) -> Option<&dyn Any> {
@@ -170,6 +177,13 @@ pub trait StateMachine: Send {
     /// A server still logs some of these commands when its disk is full.
     fn serves_readers(&self, _command: &Bytes) -> bool {
         false
+    }
+
+    /// Returns how long a command waits for a lock or other grant. Returns `None` if the command waits
+    /// without a limit, or doesn't request a grant.
+    #[doc(hidden)]
+    fn wait_limit(&self, _session: SessionId, _command: &Bytes) -> Option<Duration> {
+        None
     }
 
     /// Returns the resources that a query selects, each with its holders, waiters and watchers, starting at

@@ -118,6 +118,11 @@ class Grants:
                     if holding.slot.take:
                         self._time_limits.watch(holding)
                     return True
+            elif reply.reason == "waiting-period":
+                left = reply.problem["retry_after_ms"] / 1000
+                if now() + left >= until:
+                    raise request.refusal(reply)
+                await asyncio.sleep(min(left, 1))
             elif reply.code == "already-held" or reply.reason == "other-parameters":
                 # A delayed request from an earlier caller occupies the slot. Release it and try again.
                 await session.release(holding)

@@ -115,8 +115,8 @@ class Reply:
 class Request:
     """One API call, including the state that its attempts share.
 
-    `accept` lists the error codes to return as ordinary replies instead of raising an exception. `wait` is
-    the number of seconds for which a server may hold the request before it responds.
+    `accept` lists error codes and reasons to return as ordinary replies instead of raising an exception.
+    `wait` is the number of seconds for which a server may hold the request before it responds.
     """
 
     def __init__(

@@ -70,7 +70,7 @@ class Session:
             holding.query,
             holding.body,
             headers={"Atomix-Session": self._id},
-            accept=("held", "already-held", "lost", "refused"),
+            accept=("held", "already-held", "lost", "refused", "waiting-period"),
             wait=wait,
             until=until,
         )

@@ -169,7 +169,8 @@ class Transport:
             self._outage.failed(reply.sent, now(), f"{url}: {reply.detail}")
         else:
             self._outage.served(now())
-        if reply.is_ok or (reply.code in request.accept and not (request.is_write and reply.leaves_doubt)):
+        is_accepted = reply.code in request.accept or reply.reason in request.accept
+        if reply.is_ok or (is_accepted and not (request.is_write and reply.leaves_doubt)):
             return True
         if not reply.is_transient:
             raise request.refusal(reply)

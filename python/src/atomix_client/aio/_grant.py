@@ -220,7 +220,8 @@ class Claim(Generic[G]):
         Raises:
             NotAcquired: The timeout elapsed while another holder had the grant.
             Unavailable: The timeout elapsed while the cluster wasn't responding. This error can come up to 3
-                seconds after the timeout.
+                seconds after the timeout. It comes immediately if the cluster was just restored, and the
+                timeout would elapse before the cluster grants anything again.
         """
         wait = self._timeout if timeout is None else seconds(timeout)
         grant = self._make()

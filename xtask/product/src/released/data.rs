@@ -129,8 +129,9 @@ async fn install(release: &Release, shell: &Shell, case: Case, unpacked: &Path, 
         let source =
             if case == Case::RestoredBackup { release.folder.join(BACKUP) } else { unpacked.join("2") };
         let new = to.cluster.directory(0);
-        return offline(shell, &["restore".as_ref(), source.as_ref(), "--data-dir".as_ref(), new.as_ref()])
-            .await;
+        // The expected contents must not depend on how long ago the release was recorded.
+        let [restore, keep_ttls, data_dir] = ["restore", "--keep-ttls", "--data-dir"].map(AsRef::as_ref);
+        return offline(shell, &[restore, source.as_ref(), keep_ttls, data_dir, new.as_ref()]).await;
     }
     for server in 0..to.cluster.size() {
         let directory = to.cluster.directory(server);

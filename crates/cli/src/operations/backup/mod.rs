@@ -8,7 +8,7 @@ use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 
-use atomix::backup::{BackupError, Checked, NotSaved, Saved, restore_between, restore_from, restore_into};
+use atomix::backup::{BackupError, Checked, NotSaved, Restore, Restored, Saved, restore_between};
 use atomix::host::files::{self, Need};
 use atomix::resource::Registry;
 use atomix::{DirectoryProblem, Error};
@@ -17,7 +17,8 @@ use self::stream::Stream;
 use crate::args::{Backup, Cluster};
 use crate::client::session;
 use crate::exit::{Failure, Result, bail, denial, failure, has_obstacle, note, print_report, say};
-use crate::output::text::message;
+use crate::output::durations::rough;
+use crate::output::text::{message, name};
 use crate::server::storages::Storages;
 use crate::signals;
 
@@ -32,6 +33,8 @@ const INSPECT: &str = "inspect";
 /// backup under such a name by accident.
 const GUESSED_COMMANDS: &[&str] =
     &["list", "ls", "show", "status", "info", "check", "help", "restore", "delete", "remove", "rm", "prune"];
+/// The maximum number of resources to name in a message.
+const MAX_NAMED_RESOURCES: usize = 20;
 /// The advice to print if this binary can't read the state in a backup or data directory.
 const OTHER_PROGRAM: &str = "use the same binary that the servers ran";
 
@@ -166,21 +169,29 @@ fn unknown(name: &str, kinds: &[String]) -> String {
 pub(crate) fn restore(
     source: &Path,
     data_dir: &Path,
+    keeps_ttls: bool,
     register: impl FnOnce(Registry) -> Registry,
     storages: Storages<'_>,
 ) -> Result {
     let unusable = |error| refused(source, error);
+    let options = Restore::new().keep_ttls(keeps_ttls);
+    let reported = |restored: Restored| {
+        if !keeps_ttls {
+            report_expired(&restored);
+        }
+        restored.last_entry()
+    };
     let last = match (storages, is_directory(source)) {
         (Storages::Own(own), true) => {
             restore_between(own(source)?, own(data_dir)?, register).map_err(unusable)?
         }
         (Storages::Own(own), false) => {
-            restore_into(open(source)?, own(data_dir)?, register).map_err(unusable)?
+            reported(options.to_storage(open(source)?, own(data_dir)?, register).map_err(unusable)?)
         }
         (_, true) => {
             atomix::restore(source, data_dir, register).map_err(|error| not_restored(error, source))?
         }
-        (_, false) => restore_from(open(source)?, data_dir, register).map_err(unusable)?,
+        (_, false) => reported(options.to_directory(open(source)?, data_dir, register).map_err(unusable)?),
     };
     let directory = data_dir.display();
     let last = last.index;
@@ -193,6 +204,30 @@ pub(crate) fn restore(
         "for fixed roles, start the restored server with: atomix serve --listen HOST:PORT --bootstrap HOST:PORT --data-dir {directory}"
     );
     Ok(())
+}
+
+fn report_expired(restored: &Restored) {
+    let Some(age) = restored.age() else {
+        return note(
+            "warning: the backup's time is missing or implausible, so TTLs and delays continue where they \
+             were in the backup, and entries that have expired since are back",
+        );
+    };
+    let expired = restored.expired();
+    if expired.is_empty() {
+        return;
+    }
+    let named =
+        expired.iter().take(MAX_NAMED_RESOURCES).map(|(path, count)| format!("{count} in {}", name(path)));
+    let more = expired.len().saturating_sub(MAX_NAMED_RESOURCES);
+    let places = Vec::from_iter(named.chain((more > 0).then(|| format!("the rest in {more} more"))));
+    note(&format!(
+        "the backup is {} old, so {} of its entries have expired and weren't restored ({}). If a clock is \
+         wrong or you want them back, restore into another directory with --keep-ttls",
+        rough(age),
+        expired.values().sum::<u64>(),
+        places.join(", ")
+    ));
 }
 
 fn is_directory(source: &Path) -> bool {

@@ -6,7 +6,7 @@ use atomix::collections::queue::{AttemptError, TaskInfo, TaskState};
 use atomix::resource::encoding::Any;
 use atomix::resource::text::shortened;
 pub(crate) use atomix_http::json::milliseconds;
-use atomix_http::json::{TaskFacts, reason};
+use atomix_http::json::{TaskFacts, TaskNumber, reason};
 use jiff::Timestamp;
 use serde_json::json;
 
@@ -125,5 +125,5 @@ pub(super) fn as_json(task: &Task) -> String {
     // A task can contain data that `serde_json::Value` can't represent, such as non-string keys. Format it
     // the way other subcommands format values, and splice it in.
     let value = task.task.as_ref().map_or("null".into(), |value| field(value, true));
-    format!(r#"{{"id":{},"task":{value},{}"#, task.id, &name(&details.to_string())[1..])
+    format!(r#"{{"id":{},"task":{value},{}"#, json!(TaskNumber(task.id.0)), &name(&details.to_string())[1..])
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use atomix::collections::queue::{TaskCounts, TaskState};
-use atomix_http::json::MAX_EXACT;
+use atomix_http::json::{MAX_EXACT, TaskNumber};
 use serde_json::json;
 
 use super::forms::{self, HEADS, Task};
@@ -129,8 +129,9 @@ pub(super) async fn dead(ResourceQuery { at, json }: &ResourceQuery, long: bool)
         let attempts = dead.attempts;
         let task = field(&dead.task?, *json);
         if *json {
-            // Keep the released format, and add `id_text` only if a JSON parser might round the ID.
+            // Keep the released format, which has `id_text` only for a large ID.
             let text = if id.0 > MAX_EXACT { format!(r#","id_text":"{id}""#) } else { String::new() };
+            let id = json!(TaskNumber(id.0));
             say!(r#"{{"id":{id},"attempts":{attempts},"reason":"{reason}","task":{task}{text}}}"#);
         } else {
             say!("{id}\t{attempts}\t{reason}\t{task}");

@@ -201,7 +201,8 @@ fn print_ids(args: &Submit, submitted: &[Submitted]) -> Result {
     }
     let line = |Submitted { id, is_new, .. }: &Submitted| {
         if args.value.json || args.value.output.is_json() {
-            format!("{{\"id\":{id},\"added\":{is_new},\"id_text\":\"{id}\"}}\n")
+            let number = serde_json::json!(atomix_http::json::TaskNumber(id.0));
+            format!("{{\"id\":{number},\"added\":{is_new},\"id_text\":\"{id}\"}}\n")
         } else {
             format!("{id}\t{}\n", if *is_new { "added" } else { "exists" })
         }

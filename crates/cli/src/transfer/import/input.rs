@@ -238,6 +238,7 @@ impl<'a> Parser<'a> {
                 Some(*left)
             }
             Record::Queued(QueueRecord::Task(record), _) if record.task.delay_ms > 0 => None,
+            Record::Settings(setup) if setup.resumes_in_ms.is_some() => None,
             _ => return Ok(()),
         };
         // Within an export, zero just means that the record had expired.

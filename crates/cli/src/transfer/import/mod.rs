@@ -39,8 +39,11 @@ pub(crate) async fn run(args: &Import) -> Result {
 /// Compares the input with the cluster, and then writes it unless there are conflicts or this is a dry run.
 async fn import(atomix: &Atomix, args: &Import, input: &Input) -> Result {
     let session = atomix.session().await?;
-    let goal =
-        if args.allow_lower_tokens { None } else { Some(numbers::goal(atomix, &session, input).await?) };
+    let goal = if args.allow_lower_tokens {
+        None
+    } else {
+        Some(numbers::goal(atomix, &session, input, args.allow_large_ids).await?)
+    };
     warn_of_times(input);
     let compared = Pass::run(atomix, input, args, false).await;
     let compared = compared.map_err(|failure| with_effect(&failure, failure.exit, "nothing was imported"))?;

@@ -6,19 +6,23 @@
 //! It asks the leader to skip ahead, or else appends no-ops. If neither works, the [`Signs`] found in the
 //! input determine whether the import can continue.
 //!
-//! The search for IDs covers paths, keys and values, but recognizes only integers and decimal digits. If the
-//! import stops, backing up and restoring the destination raises its numbers above those of any earlier
-//! export.
+//! The numbers of a restored cluster are so high that IDs exceed 2^53. That affects every application in the
+//! destination, so such a skip needs `--allow-large-ids` if the destination has other data.
+//!
+//! The search for IDs covers paths, keys and values, but recognizes only integers and decimal digits.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use atomix::resource::encoding::Any;
+use atomix::resource::is_below;
 use atomix::resource::management::no_op;
-use atomix::{Atomix, Index, NotDone, ResourceError, Session};
+use atomix::{Atomix, Index, NotDone, ResourceError, Session, permissions};
+use atomix_http::json::MAX_EXACT;
 
 use super::input::Input;
 use crate::exit::{Result, bail, note};
+use crate::output::text::name;
 use crate::transfer::line::Line;
 use crate::transfer::progress;
 
@@ -37,6 +41,9 @@ const NUMBERING_KINDS: [&str; 5] = ["lock", "std/lock", "std/election", "std/sha
 const ID_BITS: u32 = 12;
 /// A restored cluster's log index is at least this high, provided that the machine's clock was correct.
 const RESTORED_INDEX: u64 = 1 << 47;
+/// Describes in messages what a skip to the numbers of a restored cluster does.
+const LARGE_IDS: &str =
+    "all new task IDs and generated IDs exceed 2^53, so JavaScript must read them as strings";
 /// Explains in messages when it is safe to use `--allow-lower-tokens`.
 const WHEN_SAFE: &str = "is safe only if no IDs, fencing tokens or entry versions from the exported cluster \
     are stored in the data, in an application or in another database";
@@ -121,13 +128,23 @@ pub(super) enum Goal {
 
 /// Chooses the goal, and tells the user if the cluster's numbers have to be raised. Fails if the input
 /// requires numbers that the cluster can't reach.
-pub(super) async fn goal(atomix: &Atomix, session: &Arc<dyn Session>, input: &Input) -> Result<Goal> {
+pub(super) async fn goal(
+    atomix: &Atomix,
+    session: &Arc<dyn Session>,
+    input: &Input,
+    allows_large_ids: bool,
+) -> Result<Goal> {
     let mut goal = input.facts.index;
     let optional = format!("You can leave out this step with --allow-lower-tokens, which {WHEN_SAFE}");
     if gap(session, goal) > SMALL_GAP && atomix.can_skip_past(Index(goal)).await? {
+        let enlarges_ids = goal > Atomix::HIGHEST_SKIP.0 && session.id().0 << ID_BITS <= MAX_EXACT;
+        if enlarges_ids && !allows_large_ids {
+            check_no_other_data(atomix, input).await?;
+        }
+        let effect = if enlarges_ids { format!(", which makes {LARGE_IDS}") } else { String::new() };
         note(&format!(
             "the import will first raise this cluster's IDs and fencing tokens above the exported \
-             cluster's. {optional}"
+             cluster's{effect}. {optional}"
         ));
         return Ok(Goal::BySkip(goal));
     }
@@ -143,19 +160,42 @@ pub(super) async fn goal(atomix: &Atomix, session: &Arc<dyn Session>, input: &In
     Ok(Goal::ByNoOps(goal))
 }
 
+/// Fails if the cluster has a resource that doesn't belong to the import. Its application may be unable to
+/// handle large IDs.
+async fn check_no_other_data(atomix: &Atomix, input: &Input) -> Result {
+    // The export of a whole cluster says nothing about who owns the other paths.
+    let folder = input.facts.folder.as_deref().filter(|folder| *folder != "/");
+    let is_expected = |path: &str| {
+        path == permissions::PATH
+            || input.resources.contains_key(path)
+            || folder.is_some_and(|folder| is_below(path, folder))
+    };
+    if let Some(other) = atomix.keys("/").await?.iter().find(|found| !is_expected(&found.path)) {
+        bail!(
+            "the exported cluster was once restored from a backup, so raising this cluster's fencing tokens \
+             above its tokens makes {LARGE_IDS}. This cluster has other data, such as {}. If all of its \
+             applications can handle such IDs, add --allow-large-ids. Otherwise, import into an empty \
+             cluster, or add --allow-lower-tokens, which {WHEN_SAFE}; nothing was imported",
+            name(&other.path)
+        );
+    }
+    Ok(())
+}
+
 /// Returns the number that is enough for the IDs in the input, if the exported cluster's number is out of
 /// reach.
 fn lower_goal(session: &Arc<dyn Session>, input: &Input) -> Result<u64> {
     let Signs { resource, id } = &input.facts.signs;
     let danger = "the exported cluster has much higher IDs and fencing tokens, so this cluster may generate \
          the same IDs again and issue lower tokens";
-    let raising = if input.facts.index <= Atomix::HIGHEST_SKIP.0 {
-        "finish upgrading all of this cluster's servers to version 0.2.0 or later, and run the import with \
-         the `manage` permission at /"
+    let raising = if input.facts.index <= Atomix::FARTHEST_SKIP.0 {
+        let version = if input.facts.index <= Atomix::HIGHEST_SKIP.0 { "0.2.0" } else { "0.3.0" };
+        &format!(
+            "finish upgrading all of this cluster's servers to version {version} or later, and run the \
+             import with the `manage` permission at /"
+        )
     } else {
-        "restore this cluster to raise its IDs and tokens. To do that, stop all clients (any later writes \
-         would be lost), take a new backup, and replace this cluster by running `atomix restore` on that \
-         backup"
+        "correct the `index` in the export's first line, which is too high for any cluster"
     };
     let remedy = format!(
         "you can accept this risk with --allow-lower-tokens, which {WHEN_SAFE}. Otherwise, {raising}"
@@ -169,7 +209,7 @@ fn lower_goal(session: &Arc<dyn Session>, input: &Input) -> Result<u64> {
     }
     note(&format!(
         "warning: {danger}; this matters only if you have stored IDs or tokens from the exported cluster \
-         somewhere"
+         somewhere. If you have, {raising}"
     ));
     Ok(goal)
 }

@@ -6,8 +6,8 @@
 
 use atomix::queue::Queue;
 use atomix::queue::op::{
-    Agree, Find, HasOrigins, Import, ImportId, ImportOnce, Imported, Origin, Pause, QueueRecord, QueueStatus,
-    Reconfigure, SCHEDULES, Selector, Status,
+    Agree, Find, HasOrigins, Import, ImportId, ImportOnce, Imported, Origin, Pause, PauseFor, QueueRecord,
+    QueueStatus, Reconfigure, SCHEDULES, Selector, Status,
 };
 use atomix::resource::Handle;
 use atomix::{Consistency, QueueSettings};
@@ -218,11 +218,13 @@ async fn set_up(
     line: u64,
     setup: QueueSetup,
 ) -> Result {
-    let QueueSetup { settings, is_configured, is_paused } = setup;
+    let QueueSetup { settings, is_configured, is_paused, resumes_in_ms } = setup;
+    let passed = pass.input.facts.age_ms(line).unwrap_or_default();
+    let pause_ms = resumes_in_ms.unwrap_or_default().saturating_sub(passed);
     let has_none = status.settings == QueueSettings::default().into() && !status.overview.is_configured;
     let is_untouched = has_none && status.overview.tasks == [0; 3];
     // An import can pause a queue, but never resumes one.
-    let needs_pause = is_paused && !status.is_paused;
+    let needs_pause = (is_paused || pause_ms > 0) && !status.is_paused;
     let needs_settings = status.settings != settings || (is_configured && !status.overview.is_configured);
     let found = if !needs_pause && !needs_settings {
         Found::Same
@@ -234,8 +236,10 @@ async fn set_up(
     if !pass.decide(line, found) {
         return Ok(());
     }
-    if needs_pause {
+    if needs_pause && is_paused {
         queue.command(&Pause { is_paused }).await?;
+    } else if needs_pause {
+        queue.command(&PauseFor { ms: pause_ms }).await?;
     }
     if is_configured || queue.command(&Agree { settings }).await?.1 != settings {
         queue.command(&Reconfigure { settings }).await?;

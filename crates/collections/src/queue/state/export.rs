@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::iter::{self, Peekable};
+use std::time::Duration;
 
 use atomix_resource::parts::{Deadlines, WaitQueue, Watchers};
 use atomix_resource::{Caller, ClusterTime, Index, RestoreError, Stored, StoredList, TimerId};
@@ -33,8 +34,10 @@ pub struct StoredQueue<I> {
     pub settings: QueueSettings,
     /// Whether the settings were set with `configure`. If they were, opening the queue doesn't replace them.
     pub is_configured: bool,
-    /// Whether the queue is paused until someone resumes it. A pause that has a duration isn't exported.
+    /// Whether the queue is paused until someone resumes it.
     pub is_paused: bool,
+    /// The time that remains of a pause that has a duration.
+    pub resumes_in: Option<Duration>,
     /// An iterator that yields the queue's tasks in order of ID, and then its schedules. Tasks that were in
     /// progress are reported as waiting, unless they were aborted.
     pub records: I,
@@ -91,9 +94,10 @@ pub fn stored_queue(
     queue: Stored,
     now: ClusterTime,
 ) -> Read<StoredQueue<impl Iterator<Item = Read<QueueRecord>>>> {
-    let StoredQueue { settings, is_configured, is_paused, records } = stored_queue_with_ids(queue, now)?;
+    let StoredQueue { settings, is_configured, is_paused, resumes_in, records } =
+        stored_queue_with_ids(queue, now)?;
     let records = records.map(|read| read.map(|(_, record)| record));
-    Ok(StoredQueue { settings, is_configured, is_paused, records })
+    Ok(StoredQueue { settings, is_configured, is_paused, resumes_in, records })
 }
 
 /// Reads a queue's settings, tasks and schedules from a snapshot, along with the ID of each task.
@@ -137,7 +141,8 @@ pub fn stored_queue_with_ids(
     }
 
     let Control { aborted, pause_end } = control(&mut queue)?;
-    let is_paused = pacing.is_paused && pause_end.remaining(&(), now).is_none();
+    let resumes_in = pause_end.remaining(&(), now);
+    let is_paused = pacing.is_paused && resumes_in.is_none();
 
     let tasks = iter::from_fn(move || {
         let candidates = states.iter_mut().filter_map(|tasks| Some((tasks.next_id()?, tasks)));
@@ -149,7 +154,7 @@ pub fn stored_queue_with_ids(
         Ok((None, QueueRecord::Schedule(name, record, local)))
     });
     let is_configured = extension.is_configured;
-    Ok(StoredQueue { settings, is_configured, is_paused, records: tasks.chain(schedules) })
+    Ok(StoredQueue { settings, is_configured, is_paused, resumes_in, records: tasks.chain(schedules) })
 }
 
 /// Skips the optional fields that an export doesn't need, and reads the one that follows them.

@@ -65,6 +65,12 @@ impl Grant {
     pub(super) fn is_claim(&self) -> bool {
         self.lease.is_some()
     }
+
+    pub(super) fn postpone_limit(&mut self, by: Duration) {
+        if let Some(Lease { limit: Some(limit), .. }) = &mut self.lease {
+            *limit = limit.plus(by);
+        }
+    }
 }
 
 impl Lease {

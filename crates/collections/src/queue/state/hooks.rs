@@ -1,15 +1,18 @@
 //! The queue's implementations of [`Hooks`](atomix_resource::Hooks), which support quotas, fencing, metrics
 //! and conflict prediction.
 
+use std::time::Duration;
+
 use atomix_resource::fencing::FenceRefusal;
 use atomix_resource::footprint::{Keys, KeysRead, KeysWritten, Precondition};
+use atomix_resource::grant::{Refusal, Verdict};
 use atomix_resource::{
-    Bytes, Caller, ClusterTime, Index, Measure, Operation, QueueGauges, Sequence, SessionId, SizeChange,
-    StateSize,
+    Bytes, Caller, ClusterTime, Context, Index, Measure, Operation, QueueGauges, Sequence, SessionId,
+    SizeChange, StateSize,
 };
 
 use super::task::{TASK_BYTES, Task};
-use super::{Queue, of_session};
+use super::{Queue, decide, of_session};
 use crate::queue::op::{self, Reader, Unwatch, Watch};
 use crate::queue::settings::QueueSettings;
 
@@ -112,6 +115,24 @@ impl Queue {
     pub(super) fn completed_request(command: u16, body: &Bytes) -> Option<Sequence> {
         let done = (command == op::Done::NUMBER).then(|| postcard::from_bytes::<op::Done>(body).ok());
         Some(done??.request)
+    }
+
+    pub(super) fn before_time_skip(&mut self, cx: &mut Context<'_>, by: Duration) {
+        // These workers belong to the old cluster. If they got the tasks that are about to become due, each
+        // of those tasks would lose an attempt without running.
+        for taker in Vec::from_iter(self.takers.commands()) {
+            self.takers.leave(cx, taker);
+            self.end_claim(cx, taker);
+            decide(cx, taker, Verdict::Refused(Refusal::TimedOut));
+        }
+        for owner in Vec::from_iter(self.grants.keys().copied()) {
+            if let Some(left) = self.late.remaining(&owner, cx.time()) {
+                self.late.set(cx, owner, left.saturating_add(by));
+            }
+            if let Some(grant) = self.grants.get_mut(&owner) {
+                grant.postpone_limit(by);
+            }
+        }
     }
 
     pub(super) fn size_change(

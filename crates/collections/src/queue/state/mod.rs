@@ -177,6 +177,12 @@ impl Resource for Queue {
         read_in_pieces: Hooks::IN_PIECES,
         size_change: Self::size_change,
         completed_request: Self::completed_request,
+        wait_of: |command, body| match command {
+            Take::NUMBER => Some(postcard::from_bytes::<Take>(body).ok()?.wait),
+            Claim::NUMBER => Some(postcard::from_bytes::<Claim>(body).ok()?.wait),
+            _ => None,
+        },
+        before_time_skip: Some(Self::before_time_skip),
         ..Hooks::NONE
     };
     type Operations = QueueOperations;

@@ -187,7 +187,7 @@ fn an_export_has_neither_an_aborted_task_nor_a_timed_pause() {
         Ok(())
     };
     let stored = stored_queue_with_ids(Stored::new(read_at, range), ClusterTime::ZERO).unwrap();
-    assert!(!stored.is_paused);
+    assert!(!stored.is_paused && stored.resumes_in >= Some(DAY));
     assert_eq!(Vec::from_iter(stored.records.map(|record| record.unwrap().0)), [Some(id.next())]);
 }
 
@@ -218,6 +218,7 @@ fn the_new_calls_are_not_done_before_the_upgrade_is_finished() {
     for result in [ready(tasks.abort(id)), ready(tasks.run_now(id)), ready(tasks.pause_for(DAY))] {
         let error = result.unwrap_err();
         assert!(matches!(error, QueueError::Resource(ResourceError::NotUnderstood { .. })), "{error}");
+        assert!(error.to_string().contains("doesn't support this call yet"), "{error}");
         assert!(error.is_not_done() && error.to_string().contains("atomix upgrade finish"), "{error}");
     }
     assert_eq!((ready(tasks.is_paused()), ready(tasks.resumes_in())), (Ok(false), Ok(None)));

@@ -73,6 +73,10 @@ impl Resource for LockState {
             commands: Commands { requests: &[Acquire::NUMBER], changes: &[], endings: &[Cancel::NUMBER] },
         }),
         presence_changed: Some(Self::serve),
+        wait_of: |command, body| match command {
+            Acquire::NUMBER => Some(postcard::from_bytes::<Acquire>(body).ok()?.wait),
+            _ => None,
+        },
         ..Hooks::NONE
     };
     type Operations = LockOperations;

@@ -87,6 +87,9 @@ assert!(lock.try_lock().await?.is_none());
     /// is acquired but that confirmation doesn't arrive within the operation timeout, the call fails with
     /// [`NotDone::TimedOut`](atomix_resource::NotDone::TimedOut). The lock is then released as soon as the
     /// cluster is reachable, or when the session ends.
+    ///
+    /// Right after a restore, the call fails with
+    /// [`NotDone::WaitingPeriod`](atomix_resource::NotDone::WaitingPeriod).
     #[track_caller]
     pub fn try_lock(&self) -> impl Future<Output = Attempt> + Send + use<> {
         self.request(WaitLimit::NONE)
@@ -104,7 +107,8 @@ loopback.advance(Duration::from_secs(2));
 assert!(waiting.await?.is_none());
 "#)]
     /// # Errors
-    /// Fails for the same reasons as [`DistributedLock::lock`].
+    /// Fails for the same reasons as [`DistributedLock::lock`]. Also fails immediately if `limit` would end
+    /// during the [waiting period](atomix_resource::NotDone::WaitingPeriod) after a restore.
     #[track_caller]
     pub fn try_lock_for(&self, limit: Duration) -> impl Future<Output = Attempt> + Send + use<> {
         self.request(WaitLimit::of(limit, &**self.0.session()))

@@ -33,6 +33,10 @@ impl Resource for Semaphore {
             commands: Commands { requests: &[Acquire::NUMBER], changes: &[], endings: &[Leave::NUMBER] },
         }),
         presence_changed: Some(|semaphore, cx| semaphore.0.serve(cx)),
+        wait_of: |command, body| match command {
+            Acquire::NUMBER => Some(postcard::from_bytes::<Acquire>(body).ok()?.wait),
+            _ => None,
+        },
         ..Hooks::NONE
     };
     type Operations = SemaphoreOperations;

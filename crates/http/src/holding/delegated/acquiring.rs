@@ -93,9 +93,7 @@ struct Polling<'a> {
 impl Polling<'_> {
     async fn run(&self) -> Result<Option<Grant>> {
         let Polling { contact, path, wanted, .. } = *self;
-        // Pass the arrival time as the current time, so that a short wait doesn't run out before the request
-        // is even queued.
-        let mut poll = self.poll(contact.arrived);
+        let mut poll = self.poll(self.sit_out_waiting_period().await?);
         let (mut request, mut reply) = self.ask(poll).await?;
         loop {
             let Reply { answer, index, sent } = reply;
@@ -124,6 +122,26 @@ impl Polling<'_> {
                 refusal => return Err(self.problem(&request, refusal)),
             };
         }
+    }
+
+    /// Waits until the waiting period after a restore is over, or fails if the request would time out before
+    /// then (S13). Returns the time at which the first round of the poll starts.
+    async fn sit_out_waiting_period(&self) -> Result<LocalTime> {
+        let Contact { session, session_request, arrived, .. } = self.contact;
+        // Start from the arrival time, so that a short wait doesn't run out before the request is even
+        // queued.
+        let mut now = *arrived;
+        while now < session.settled_at() {
+            // Like any poll, this one keeps its session open, and fails if the session has ended.
+            self.contact.send("", Action::Renew).await.map_err(Problem::of_read)?;
+            let end = session.settled_at();
+            if *arrived + self.wait <= end {
+                return Err(refusals::waiting_period(end.since(session.now())));
+            }
+            session.sleep_until(end.min(now + session_request.id.ttl / 3)).await;
+            now = session.now();
+        }
+        Ok(now)
     }
 
     /// Returns the parameters for the next round of the poll.

@@ -273,7 +273,7 @@ impl Contact<'_> {
         // Shortly after a restore, a client may still be relying on the same grant, having acquired it in log
         // entries that the restore lost (S13).
         if sent < self.session.settled_at() {
-            return Err(refusals::unconfirmed());
+            return Err(refusals::waiting_period(self.session.settled_at().since(self.session.now())));
         }
         Ok(milliseconds(shorten_for_drift(sent.since(self.arrived) + Duration::from_millis(valid_ms))))
     }

@@ -229,6 +229,17 @@ impl Delegate {
         }
     }
 
+    /// Postpones the times until which the caller may rely on its grants. Requests that are still waiting
+    /// keep their deadlines.
+    pub(super) fn postpone_promises(&mut self, by: Duration) {
+        self.last_request = self.last_request.plus(by);
+        for holding in self.holdings.values_mut() {
+            if let Stage::Promised(promised) = &mut holding.stage {
+                promised.until = promised.until.plus(by);
+            }
+        }
+    }
+
     /// Returns the next deadline to handle, which belongs either to the session itself or to one of its
     /// requests or grants.
     pub(super) fn due(&self) -> ClusterTime {

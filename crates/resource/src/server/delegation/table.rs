@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use atomix_protocol::client::EndReason;
 use atomix_protocol::{ClusterTime, InstanceId, SessionId};
@@ -165,6 +166,12 @@ impl Delegations {
     /// callers have already seen, so their sessions can't safely continue.
     pub(crate) fn cut_off_all(&mut self) {
         self.change_all(|delegate| delegate.is_cut_off = true);
+    }
+
+    /// Makes every session keep its grants for `by` longer, because cluster time is about to skip that far.
+    pub(crate) fn postpone_promises(&mut self, cx: &mut EntryContext<'_>, by: Duration) {
+        self.change_all(|delegate| delegate.postpone_promises(by));
+        self.set_timer(cx);
     }
 
     /// Applies `postpone` to every session, to give gateways time to find a new leader.

@@ -4,6 +4,7 @@ use std::any::Any;
 use std::io::{self, Read, Write};
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
 use atomix_protocol::access::Right;
 use atomix_protocol::feature::Feature;
@@ -25,6 +26,7 @@ use crate::state::resource::{BadConfiguration, CodecOf, Deletion, Resource, grow
 use crate::state::size::{self, Measure, SizeChange, StateSize};
 use crate::state::snapshot;
 use crate::wire::fencing::FenceRefusal;
+use crate::wire::grant::Wait;
 
 /// A resource of any type. Clones, such as those in a snapshot that is being written, share the state until
 /// one of them changes it.
@@ -74,6 +76,7 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn notify(&mut self, cx: &mut Context<'_>, notification: Notification) -> Slice;
     fn delete(&mut self, cx: &mut Context<'_>, force: bool) -> Deletion;
     fn cluster_restored(&mut self, first: Index, skipped: u64);
+    fn before_time_skip(&mut self, cx: &mut Context<'_>, by: Duration);
     fn is_idle(&self) -> bool;
     fn participants(&self, list: &mut Participants);
     fn takes_part(&self, session: SessionId) -> bool;
@@ -132,6 +135,12 @@ impl<R: Resource> Machine for R {
             Some(restored_at) => restored_at(self, first, skipped),
             None => Resource::cluster_restored(self, skipped),
         });
+    }
+
+    fn before_time_skip(&mut self, cx: &mut Context<'_>, by: Duration) {
+        if let Some(before_time_skip) = R::HOOKS.before_time_skip {
+            before_time_skip(self, cx, by);
+        }
     }
 
     fn is_idle(&self) -> bool {
@@ -281,6 +290,7 @@ pub(crate) struct Kind {
     pub(crate) keeps_configuration: bool,
     pub(crate) notes_closing: bool,
     pub(crate) notes_leaders: bool,
+    pub(crate) notes_time_skips: bool,
     /// The commands that delegated sessions may use. `None` if such sessions can't hold this type's grants.
     pub(crate) delegated: Option<Commands>,
     /// Whether the type has a configuration for the client that creates the resource to choose.
@@ -292,6 +302,7 @@ pub(crate) struct Kind {
     /// Returns how the command with this number and body could affect the size of the state.
     pub(crate) growth: fn(u16, &Bytes) -> Growth,
     pub(crate) completed_request: fn(u16, &Bytes) -> Option<Sequence>,
+    pub(crate) wait_of: fn(u16, &Bytes) -> Option<Wait>,
     pub(crate) keys_read: KeysReadBy,
     pub(crate) keys_written: fn(u16, &Bytes) -> KeysWritten,
     pub(crate) reply_for_record: fn(u16, &[u8]) -> Option<Bytes>,
@@ -374,12 +385,14 @@ impl Kind {
             keeps_configuration: R::HOOKS.opened_unused.is_some(),
             notes_closing: R::HOOKS.session_closes.is_some(),
             notes_leaders: R::HOOKS.leader_changed.is_some(),
+            notes_time_skips: R::HOOKS.before_time_skip.is_some(),
             delegated: R::HOOKS.holdable.map(|holdable| holdable.commands),
             has_settings: size_of::<R::Configuration>() > 0,
             confirms_delivery: R::CONFIRMS_DELIVERY,
             admits: admits::<R>,
             growth: growth::<R>,
             completed_request: R::HOOKS.completed_request,
+            wait_of: R::HOOKS.wait_of,
             keys_read: R::HOOKS.keys_read,
             keys_written: R::HOOKS.keys_written,
             reply_for_record: R::HOOKS.reply_for_record,

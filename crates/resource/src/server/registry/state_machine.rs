@@ -28,6 +28,7 @@ use crate::state::audit_log;
 use crate::state::operation::Reply;
 use crate::state::resource::{is_user_defined, kind_name};
 use crate::wire::fencing as wire;
+use crate::wire::grant::Wait;
 use crate::wire::path::is_valid_path;
 use crate::wire::request::{Query, Request};
 use crate::wire::transaction::Commit;
@@ -215,6 +216,16 @@ impl StateMachine for Registry {
         }
     }
 
+    fn wait_limit(&self, session: SessionId, command: &Bytes) -> Option<Duration> {
+        let Request::Operation { operation, body, .. } = Request::decode(command) else { return None };
+        let slot = self.state.resources.get(&self.state.instance_of(session, operation.instance)?)?;
+        match (self.kinds.get(slot.kind)?.wait_of)(operation.number, &body)? {
+            Wait::No => Some(Duration::ZERO),
+            Wait::Milliseconds(limit) => Some(Duration::from_millis(limit)),
+            Wait::Forever => None,
+        }
+    }
+
     fn session_ended(&mut self, cx: &mut EntryContext<'_>, session: SessionId) -> Slice {
         let slice = self.clean_up(cx, session);
         self.follow_events(cx);
@@ -353,6 +364,17 @@ impl StateMachine for Registry {
 
     fn cluster_restored(&mut self, last: Index, first: Index) -> Result<(), RestoreError> {
         self.state.cluster_restored(first, first.since(last))
+    }
+
+    fn before_time_skip(&mut self, cx: &mut EntryContext<'_>, by: Duration) {
+        self.state.delegations.postpone_promises(cx, by);
+        let notes_skips = |kind| self.kinds.get(kind).is_some_and(|kind| kind.notes_time_skips);
+        let resources = self.state.resources.iter().filter(|(_, slot)| notes_skips(slot.kind));
+        for resource in Vec::from_iter(resources.map(|(resource, _)| *resource)) {
+            self.state
+                .change(cx, resource, |machine, mut context| machine.before_time_skip(&mut context, by));
+        }
+        self.follow_events(cx);
     }
 
     fn for_local_reads(&self) -> Option<&dyn Any> {

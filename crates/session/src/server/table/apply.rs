@@ -1,8 +1,10 @@
 //! Applies log entries to the session table and the state machine.
 
+use std::time::Duration;
+
 use atomix_protocol::client::{EndReason, ReplyOutcome};
 use atomix_protocol::session::{CommandHeader, Open, SessionEntry};
-use atomix_protocol::{Entry, EntryKind, Sequence, SessionId, Term};
+use atomix_protocol::{Entry, EntryId, EntryKind, Sequence, SessionId, Term};
 use bytes::Bytes;
 
 use super::record::{Record, SequenceOrder};
@@ -62,6 +64,33 @@ impl Table {
         // Move any remaining events from timers and cleanups into the outboxes. If the entry ran a command,
         // they were already moved along with that command's events.
         self.fill_outboxes(false, effects);
+    }
+
+    /// Advances cluster time in a state that is about to become a new cluster, and fires the timers that
+    /// become due (T4).
+    ///
+    /// Each log entry does a limited amount of work, so this method applies up to `max_entries` time entries.
+    /// Any timers that are still due after that fire once the cluster runs.
+    #[doc(hidden)]
+    pub fn skip_time(&mut self, by: Duration, max_entries: u64, machine: &mut dyn StateMachine) {
+        machine.before_time_skip(&mut self.context(None, Sequence::ZERO), by);
+        let (time, payload) = (self.state.time.plus(by), SessionEntry::Time.encode());
+        for _ in 0..max_entries.max(1) {
+            let id = EntryId::new(Term::default(), self.state.log_index.next());
+            self.apply(&Entry { id, time, kind: EntryKind::Session, payload: payload.clone() }, machine);
+            if self.next_deadline().is_none_or(|deadline| deadline > time) {
+                break;
+            }
+        }
+    }
+
+    /// Renames one of the records among the feature versions, in a state that is about to become a new
+    /// cluster.
+    #[doc(hidden)]
+    pub fn rename_record(&mut self, from: &str, to: String) {
+        let level = self.state.levels.of(from);
+        self.state.levels.retain(|name| name != from);
+        self.state.levels.raise(to, level);
     }
 
     /// Returns the interventions, such as revocations, that the last applied entry made on behalf of

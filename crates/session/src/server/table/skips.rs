@@ -5,9 +5,8 @@
 
 use std::sync::Arc;
 
-use atomix_protocol::feature::Feature;
 use atomix_protocol::session::RaiseLevel;
-use atomix_protocol::skip::Skip;
+use atomix_protocol::skip::{Skip, feature_for};
 use atomix_protocol::{EntryNumber, Index};
 
 use super::{State, Table};
@@ -79,7 +78,7 @@ impl State {
     /// entries, or that wouldn't raise those of later ones.
     pub(super) fn raise_level(&mut self, RaiseLevel { kind, level, .. }: RaiseLevel) {
         if let Some(skip) = Skip::named(&kind) {
-            let is_enabled = level > 0 && self.levels.of(Feature::Skips.name()) > 0;
+            let is_enabled = level > 0 && self.levels.of(feature_for(EntryNumber(skip.ahead)).name()) > 0;
             let ahead = self.index.0.saturating_sub(self.log_index.0);
             if !is_enabled || skip.after != self.log_index || skip.ahead <= ahead {
                 return;
@@ -93,6 +92,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use atomix_protocol::Term;
+    use atomix_protocol::feature::Feature;
 
     use super::*;
     use crate::table::Limits;
@@ -115,6 +115,18 @@ mod tests {
             assert_eq!(skips.index_of(EntryNumber(number)), Index(first as u64), "{number}");
         }
         assert!(read(&[(2, 10), (3, 9)]).is_none() && read(&[(2, 10), (2, 11)]).is_none());
+    }
+
+    #[test]
+    fn l33_a_far_skip_needs_its_feature() {
+        let mut table = Table::new(Limits { sessions: 1, window: 1 });
+        let skip = Skip { after: Index::ZERO, ahead: 1 << 47 }.name();
+        for (feature, number) in [(Feature::Skips, 1), (Feature::FarSkips, (1 << 47) + 1)] {
+            for kind in [feature.name().into(), skip.clone()] {
+                table.state.raise_level(RaiseLevel { kind, level: 1, decided_in: Term(1) });
+            }
+            assert_eq!(table.number_of(Index(1)), EntryNumber(number));
+        }
     }
 
     #[test]

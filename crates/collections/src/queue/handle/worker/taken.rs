@@ -111,7 +111,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// This method fails in the same cases as [`DistributedTaskQueue::take`].
     ///
     /// With a `limit` of zero, it also fails if the cluster is unreachable for longer than the operation
-    /// timeout.
+    /// timeout. If `limit` would end during the [waiting period](atomix_resource::NotDone::WaitingPeriod)
+    /// after a restore, it fails immediately.
     #[track_caller]
     pub fn take_for(
         &self,

@@ -435,6 +435,7 @@ pub(super) fn not_logged(reason: NotLogged) -> SessionError {
         NotLogged::Malformed => NotDone::Malformed,
         NotLogged::Level => NotDone::UnknownKind,
         NotLogged::Full => NotDone::Full,
+        NotLogged::WaitingPeriod { seconds_left } => NotDone::WaitingPeriod { seconds_left },
     })
 }
 
