@@ -19,8 +19,9 @@ use crate::families::families;
 const TIME_PRECISION: Duration = Duration::from_secs(1);
 /// The start of 2024, in Unix time. A backup with an earlier time came from a machine whose clock wasn't set.
 const EARLIEST: Duration = Duration::from_hours(473_352);
-/// The built-in resource types whose entries can have a TTL.
-const KINDS_WITH_TTLS: [&str; 4] = ["std/map", "std/multimap", "std/set", "std/value"];
+/// The resource types that can shrink without losing data, for example because a waiting request times out.
+const UNREPORTED_KINDS: [&str; 9] =
+    ["barrier", "election", "etcd", "latch", "lock", "queue", "rate-limiter", "semaphore", "shards"];
 
 /// Restores a backup with options, and reports what expired.
 ///
@@ -157,9 +158,7 @@ fn age(time: SystemTime, now: SystemTime) -> Option<Duration> {
 
 /// Counts the entries of the resources in which entries can expire.
 fn entries(registry: &Registry) -> BTreeMap<String, u64> {
-    let is_custom = |kind: &str| !kind.starts_with("std/") && !["map", "lock"].contains(&kind);
-    let sizes = registry.all_sizes().into_iter();
-    let sizes = sizes.filter(|size| KINDS_WITH_TTLS.contains(&&*size.kind) || is_custom(&size.kind));
+    let sizes = registry.all_sizes().into_iter().filter(|size| !UNREPORTED_KINDS.contains(&&*size.kind));
     sizes.map(|size| (size.path, size.entries)).collect()
 }
 
