@@ -88,6 +88,9 @@ assert!(lock.try_lock().await?.is_none());
     /// is acquired but that confirmation doesn't arrive within the operation timeout, the call fails with
     /// [`NotDone::TimedOut`](atomix_resource::NotDone::TimedOut). The lock is then released as soon as the
     /// cluster is reachable, or when the session ends.
+    ///
+    /// Right after a restore, the call fails with
+    /// [`NotDone::WaitingPeriod`](atomix_resource::NotDone::WaitingPeriod).
     #[track_caller]
     pub fn try_lock(&self) -> impl Future<Output = Attempt> + Send + use<> {
         attempt(self.0.request(Wait::No).map_ok(LockGuard))
@@ -105,7 +108,8 @@ let (second, ()) = tokio::join!(biased; lock.try_lock_for(Duration::from_secs(2)
 assert!(second?.is_none());
 "#)]
     /// # Errors
-    /// Fails for the same reasons as [`DistributedLock::lock`].
+    /// Fails for the same reasons as [`DistributedLock::lock`]. Also fails immediately if `limit` would end
+    /// during the [waiting period](atomix_resource::NotDone::WaitingPeriod) after a restore.
     #[track_caller]
     pub fn try_lock_for(&self, limit: Duration) -> impl Future<Output = Attempt> + Send + use<> {
         attempt(self.0.request(limit.into()).map_ok(LockGuard))
