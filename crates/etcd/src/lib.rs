@@ -15,7 +15,6 @@
 //! let replica = Replica::builder("127.0.0.1:0")
 //!     .data_dir(directory.path())
 //!     .registry(atomix_etcd::register)
-//!     .command_bytes(atomix_etcd::COMMAND_BYTES)
 //!     .voters(1)
 //!     .start("127.0.0.1:0")
 //!     .await?;
@@ -90,7 +89,8 @@ pub use crate::gateway::{Gateway, GatewayBuilder};
 pub use crate::import::{Import, ImportError, Imported, Progress};
 pub use crate::store::PATH;
 
-/// The maximum command size to configure so that etcd's largest request, which is 1.5 MiB, fits in a command.
+/// The maximum command size to configure for the client of an [`Import`], so that etcd's largest request,
+/// which is 1.5 MiB, fits in a command. Servers and gateways need no such setting.
 pub const COMMAND_BYTES: usize = atomix::resource::limits::COMMAND_BYTES_MAX;
 
 /// The default quota of the key space in bytes, which matches etcd's.

@@ -2,6 +2,7 @@
 
 use atomix_protocol::client::{ClientResponse, NotLogged};
 use atomix_protocol::envelope::Envelope;
+use atomix_protocol::limits::{COMMAND_BYTES_MAX, with_headroom};
 use atomix_protocol::session::{CommandHeader, SessionEntry};
 use atomix_protocol::{EntryNumber, LinkId, Sequence, SessionId, tags};
 use atomix_raft::{Refused, Role};
@@ -243,7 +244,7 @@ fn admit_command(
 ) -> Result<Option<Amounts>, NotLogged> {
     let id = conditions.link;
     if let Some(body) = body {
-        if body.len() > node.options.command_bytes {
+        if body.len() > node.options.command_bytes && !may_be_large(node, state, header.session, body) {
             return Err(NotLogged::TooLarge);
         }
         if conditions.has_rules && access::authorize(node, id, Action::Command(header.session, body)).is_err()
@@ -273,6 +274,12 @@ fn admit_command(
         Ok(amounts) => Ok(amounts),
         Err(limit) => Err(NotLogged::Limit(limit)),
     }
+}
+
+/// Returns whether a command is exempt from this server's own size limit.
+fn may_be_large(node: &Node, state: HasState, session: SessionId, command: &Bytes) -> bool {
+    command.len() <= with_headroom(COMMAND_BYTES_MAX)
+        && node.machine.get(state).may_be_large(session, command)
 }
 
 /// Charges a command or skip to the reserved space of a full disk, or rejects it if the budget is used up.

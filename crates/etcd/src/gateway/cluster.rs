@@ -149,11 +149,13 @@ pub(super) async fn status(call: CallContext, _: Empty) -> Result<StatusResponse
         .check_quota(call.shared.quota())
         .err()
         .map(|_| format!("memberID:{} alarm:NOSPACE ", header.member_id));
+    // The size is never zero in etcd, and `etcdctl endpoint status` divides by it.
+    let db_size = view.bytes().max(1).cast_signed();
     Ok(StatusResponse {
         header: Some(header),
         version: VERSION.into(),
-        db_size: view.bytes().cast_signed(),
-        db_size_in_use: view.bytes().cast_signed(),
+        db_size,
+        db_size_in_use: db_size,
         leader: status.leader.map_or(0, |leader| leader.0),
         raft_index: status.commit_index.max(view.index()).0,
         raft_term: status.term.0,

@@ -134,8 +134,7 @@ pub(super) fn of_client(error: Error) -> Status {
         Error::Resource(Refused(NotDone::Full | NotDone::OverQuota)) => Refusal::NoSpace.into(),
         Error::Resource(Refused(NotDone::TooLarge)) => own(
             Code::InvalidArgument,
-            "the request is larger than the leader accepts: start every server with \
-             `--max-command-bytes 1664KiB`",
+            "the request is larger than the leader accepts: upgrade every server to Atomix 0.3.0 or later",
         ),
         Error::Resource(UnknownKind(_) | NotUnderstood { .. } | Refused(NotDone::UnknownKind)) => {
             servers_lack_the_store()

@@ -106,8 +106,8 @@ fn explain<T>(outcome: Result<(atomix::Index, Result<T, Refusal>), ResourceError
         }
         Ok((_, Err(refusal))) => format!("the source sent data that isn't valid for etcd: {refusal:?}"),
         Err(ResourceError::NotDone(NotDone::TooLarge)) => {
-            "a value is too large for this cluster: to import values of up to 1.5 MiB, start every \
-             server with `--max-command-bytes 1664KiB`"
+            "a value is too large: to import values of up to 1.5 MiB, every server must run Atomix 0.3.0 \
+             or later, and a Rust client needs a `command_bytes` of 1664KiB"
                 .into()
         }
         Err(error) => return Err(ImportError::Cluster(error.into())),

@@ -152,6 +152,7 @@ impl Resource for Store {
         state_size: Some(Self::state_size),
         leader_changed: Some(Self::leader_changed),
         restored_at: Some(Self::restored_at),
+        has_large_commands: true,
         read_in_pieces: Hooks::IN_PIECES,
         ..Hooks::NONE
     };

@@ -190,8 +190,7 @@ async fn json_is_read_as_people_write_it_and_errors_name_the_remedy() {
 
 #[tokio::test(start_paused = true)]
 async fn a_request_may_be_as_large_as_in_etcd() {
-    let cluster = Cluster::dev(1).registry(register).configure(|_, server| server.command_bytes(1_664 << 10));
-    let cluster = cluster.await.unwrap();
+    let cluster = Cluster::dev(1).registry(register).await.unwrap();
     let TestGateway { etcd, .. } = &TestGateway::at(cluster.replica(0).unwrap());
     // The key and the heads of both fields take 7 bytes.
     let largest = (1_536 << 10) - 7;
@@ -200,6 +199,12 @@ async fn a_request_may_be_as_large_as_in_etcd() {
         let refusal = etcd.put_with("a", vec![0; length], 0).await.unwrap_err();
         assert_eq!(refusal.message(), "etcdserver: request is too large");
     }
+
+    // The server's own limit still applies to other resources.
+    let atomix = cluster.client_builder().command_bytes(crate::COMMAND_BYTES).connect(cluster.addresses());
+    let value = atomix.await.unwrap().value::<String>("/v").await.unwrap();
+    let refusal = value.set(&"x".repeat(largest)).await.unwrap_err();
+    assert!(refusal.to_string().contains("large"), "{refusal}");
 }
 
 #[tokio::test(start_paused = true)]

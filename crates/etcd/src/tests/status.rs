@@ -33,6 +33,16 @@ async fn assert_socket_answers(door: &Listening, path: &str, status: u16, words:
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_empty_store_has_a_size_that_etcdctl_can_divide_by() {
+    let (_cluster, [door]) = start().await;
+    let request = Request::post("/v3/maintenance/status").body(Body::from("{}")).unwrap();
+    let body = door.router.clone().call(request).await.unwrap().into_body();
+    let status: serde_json::Value =
+        serde_json::from_slice(&to_bytes(body, usize::MAX).await.unwrap()).unwrap();
+    assert_eq!([&status["dbSize"], &status["dbSizeInUse"]], ["1", "1"], "{status}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stopped_server_is_neither_healthy_nor_live() {
     let (mut cluster, [door]) = start().await;
     door.etcd.put("a", "1").await;

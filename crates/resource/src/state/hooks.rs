@@ -94,6 +94,9 @@ pub struct Hooks<R: Resource> {
     /// Returns a queue's statistics at the given time, for metrics and `atomix doctor`. This hook must not
     /// panic.
     pub queue_gauges: fn(&R, ClusterTime) -> Option<QueueGauges>,
+    /// Makes every leader accept commands of up to [`COMMAND_BYTES_MAX`](crate::limits::COMMAND_BYTES_MAX),
+    /// whatever its own limit is. Use this if another system's API determines the size of the commands.
+    pub has_large_commands: bool,
     /// Allows [delegated sessions](crate::delegation) to hold this resource type's locks or permits.
     pub holdable: Option<Holdable<R>>,
     /// Called when a gateway stops polling for a waiting request, which makes it [absent](crate::delegation),
@@ -119,6 +122,7 @@ impl<R: Resource> Hooks<R> {
         state_size: None,
         is_removal: |_, _| false,
         size_change: |_, _, _, _, _| None,
+        has_large_commands: false,
         completed_request: |_, _| None,
         keys_read: |_, _, _| None,
         keys_written: |command, _| {

@@ -126,8 +126,8 @@ pub struct Flags {
     /// snapshot [default: 64MiB]
     #[arg(long, value_name = "BYTES", value_parser = size)]
     pub snapshot_log_bytes: Option<u64>,
-    /// Maximum size of a command that this server accepts while it is the leader, from 1MiB to 1664KiB
-    /// [default: 1MiB, and 1664KiB with --etcd-listen]
+    /// Maximum size of a command that this server accepts while it is the leader, from 1MiB to 1664KiB. It
+    /// doesn't limit etcd requests [default: 1MiB, and 1664KiB with --etcd-listen]
     #[arg(long, value_name = "BYTES", value_parser = command_size)]
     pub max_command_bytes: Option<usize>,
     /// Address that serves only /metrics, /live and /ready, over HTTP without authentication. Use it rather

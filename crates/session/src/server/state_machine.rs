@@ -165,6 +165,13 @@ pub trait StateMachine: Send {
         true
     }
 
+    /// Returns `true` if a command may have the largest size that any server supports, whatever the leader's
+    /// own limit is.
+    #[doc(hidden)]
+    fn may_be_large(&self, _session: SessionId, _command: &Bytes) -> bool {
+        false
+    }
+
     /// Returns `true` if a command only opens or closes something that a client reads.
     ///
     /// A server still logs some of these commands when its disk is full.

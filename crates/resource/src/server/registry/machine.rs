@@ -281,6 +281,7 @@ pub(crate) struct Kind {
     pub(crate) keeps_configuration: bool,
     pub(crate) notes_closing: bool,
     pub(crate) notes_leaders: bool,
+    pub(crate) has_large_commands: bool,
     /// The commands that delegated sessions may use. `None` if such sessions can't hold this type's grants.
     pub(crate) delegated: Option<Commands>,
     /// Whether the type has a configuration for the client that creates the resource to choose.
@@ -377,6 +378,7 @@ impl Kind {
             delegated: R::HOOKS.holdable.map(|holdable| holdable.commands),
             has_settings: size_of::<R::Configuration>() > 0,
             confirms_delivery: R::CONFIRMS_DELIVERY,
+            has_large_commands: R::HOOKS.has_large_commands,
             admits: admits::<R>,
             growth: growth::<R>,
             completed_request: R::HOOKS.completed_request,

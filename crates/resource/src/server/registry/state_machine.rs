@@ -194,6 +194,12 @@ impl StateMachine for Registry {
         }
     }
 
+    fn may_be_large(&self, session: SessionId, command: &Bytes) -> bool {
+        let resource = Envelope::instance(command).and_then(|it| self.state.instance_of(session, it));
+        let slot = resource.and_then(|resource| self.state.resources.get(&resource));
+        slot.and_then(|slot| self.kinds.get(slot.kind)).is_some_and(|kind| kind.has_large_commands)
+    }
+
     fn serves_readers(&self, command: &Bytes) -> bool {
         match Request::decode(command) {
             Request::Operation { operation: envelope::Operation { instance, number }, .. } => {
