@@ -107,8 +107,12 @@ fn is_superuser(node: &Node, client: &str) -> bool {
 /// client is a server or a superuser.
 pub(crate) fn rules_for<'a>(node: &'a Node, client: &str) -> Option<&'a dyn Access> {
     let rules = node.rules()?;
-    let is_exempt = client.starts_with(SERVER) || is_superuser(node, client);
-    if is_exempt { None } else { Some(rules) }
+    if is_exempt(node, client) { None } else { Some(rules) }
+}
+
+/// Returns whether the named client is a server or a superuser, to whom no ACL rules apply.
+pub(crate) fn is_exempt(node: &Node, client: &str) -> bool {
+    client.starts_with(SERVER) || is_superuser(node, client)
 }
 
 /// Returns the name under which the ACL rules refer to the client on a connection.

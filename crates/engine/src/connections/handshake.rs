@@ -13,12 +13,12 @@ use atomix_session::Action;
 use bytes::Bytes;
 
 use super::identity::{self, Remote};
-use super::{Connections, former_address, naming, old_peers, probing, refusal_texts, relayed, token_check};
+use super::{Connections, former_address, naming, old_peers, probing, refusal_texts, relayed, voter_check};
 use crate::admission::{access, limits};
 use crate::autopilot::{removal, standing};
 use crate::forming::{Forming, bootstrap, twins};
 use crate::node::Node;
-use crate::node::links::{CONTEST, ClientLink, LinkStage, PROBE_EVERY, PeerLink};
+use crate::node::links::{CONTEST, ClientLink, LinkStage, PROBE_EVERY, PeerLink, VoterCheck};
 use crate::output::{Notice, StopReason};
 
 /// Appended to a rejection that would stop this server if there were more evidence.
@@ -74,10 +74,11 @@ impl Connections {
         }
         let Some(link) = node.links.link_mut(id) else { return };
         link.feature_level = hello.feature_level;
+        link.voter_check = VoterCheck::Settled;
         let dialed = link.dialed.clone();
         if hello.role == Role::Client
-            && token_check::is_needed(node, id)
-            && self.relays.check_token(node, id, &hello)
+            && voter_check::is_needed_for_token(node, id)
+            && self.relays.ask_voter(node, id, &hello)
         {
             return;
         }
@@ -133,6 +134,9 @@ impl Connections {
             }
             Ok(_) if former_address::is_asking(node) => {
                 node.refuse(id, RefusalReason::Busy, former_address::ASKING);
+            }
+            Ok(Remote::Client) if voter_check::is_needed_for_name(node, id) => {
+                self.relays.check_name(node, id, &hello)
             }
             Ok(Remote::Client) => admit_client(node, id),
             Ok(Remote::Forming) => {

@@ -16,7 +16,7 @@ pub(crate) mod relay;
 mod relayed;
 pub(crate) mod spares;
 pub(crate) mod survey;
-mod token_check;
+pub(crate) mod voter_check;
 
 use std::collections::BTreeMap;
 

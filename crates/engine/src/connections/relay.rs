@@ -21,11 +21,12 @@ use atomix_protocol::text::brief;
 use atomix_protocol::{Address, LinkId, Member, ServerId, too_old};
 use bytes::Bytes;
 
-use super::{identity, relayed, token_check};
+use super::voter_check::{self, Verdicts};
+use super::{identity, relayed};
 use crate::admission::limits;
 use crate::admission::origin::TransportIdentity;
 use crate::node::Node;
-use crate::node::links::{LinkStage, RelayStage, RelayTarget};
+use crate::node::links::{LinkStage, RelayStage, RelayTarget, VoterCheck};
 use crate::output::Output;
 
 /// The maximum number of relay connections to one destination that can be in the process of opening at the
@@ -46,12 +47,13 @@ const ADDRESS_BYTES: usize = 261;
 pub(crate) struct Relays {
     /// The client connections for which the relay hasn't dialed the destination yet, sorted by destination.
     waiting: BTreeSet<(RelayTarget, LinkId)>,
-    /// The outgoing connections that are waiting for the destination's handshake or for a token check, sorted
+    /// The outgoing connections that are waiting for the destination's handshake or for its verdict, sorted
     /// by destination.
     calls: BTreeSet<(RelayTarget, LinkId)>,
-    /// The handshakes of clients that aren't being relayed, and only need a voter to check their access
-    /// token.
+    /// The handshakes of clients that aren't being relayed, and only need a voter to check their
+    /// permissions.
     unchecked: BTreeMap<LinkId, Hello>,
+    verdicts: Verdicts,
     /// The number of requests so far, which a reserve member uses to rotate through the voters.
     requests: u64,
 }
@@ -95,8 +97,40 @@ impl Relays {
         }
     }
 
+    /// Admits or rejects a client with a known name, depending on what a voter says about it.
+    pub(super) fn check_name(&mut self, node: &mut Node, id: LinkId, hello: &Hello) {
+        let Some(link) = node.links.link_mut(id) else { return };
+        link.voter_check = VoterCheck::Pending;
+        node.links.set_deadline(id, Some(node.now + voter_check::TIMEOUT));
+        if earlier_relays(node, id) >= MOST_RELAYS || !self.ask_voter(node, id, hello) {
+            self.verdicts.decide_alone(node, id);
+        }
+    }
+
+    /// Handles a client whose relay or check couldn't be set up.
+    fn give_up(&mut self, node: &mut Node, id: LinkId, reason: &str) {
+        let is_checked = node.links.link(id).is_some_and(|link| link.voter_check == VoterCheck::Pending);
+        let Some(stage) = node.links.relay(id).filter(|_| is_checked) else {
+            return decline(node, id, reason);
+        };
+        self.forget(node, id, stage);
+        // The client still expects the response to its handshake.
+        node.links.set_stage(id, LinkStage::Greeting);
+        self.verdicts.decide_alone(node, id);
+    }
+
+    /// Closes a connection whose relay wasn't set up in time, or whose `LAST_FRAMES` period is over.
+    pub(crate) fn on_deadline(&mut self, node: &mut Node, id: LinkId, stage: RelayStage) {
+        match stage {
+            RelayStage::Waiting { server, .. } => {
+                self.give_up(node, id, &format!("{server} is not responding"))
+            }
+            _ => node.close(id),
+        }
+    }
+
     /// Asks a voter to check a client's handshake. Returns `false` if there is no voter to ask.
-    pub(super) fn check_token(&mut self, node: &mut Node, id: LinkId, hello: &Hello) -> bool {
+    pub(super) fn ask_voter(&mut self, node: &mut Node, id: LinkId, hello: &Hello) -> bool {
         self.requests += 1;
         let Ok(server) = choose(node, &Destination::Leader, self.requests) else { return false };
         node.links
@@ -121,7 +155,7 @@ impl Relays {
             self.waiting.remove(&(server, client));
             match address_of(node, member) {
                 Ok(address) => self.call(node, client, server, address),
-                Err(reason) => decline(node, client, &reason),
+                Err(reason) => self.give_up(node, client, &reason),
             }
         }
     }
@@ -129,7 +163,7 @@ impl Relays {
     fn call(&mut self, node: &mut Node, client: LinkId, server: RelayTarget, address: Address) {
         let Some(RelayStage::Waiting { as_leader, .. }) = node.links.relay(client) else { return };
         if limits::is_near_link_limit(node) {
-            return decline(node, client, "too many clients");
+            return self.give_up(node, client, "too many clients");
         }
         let call = node.links.next_id();
         node.links.insert(
@@ -148,7 +182,7 @@ impl Relays {
         match stage {
             RelayStage::Forwarding { other, .. } => node.push(Output::Send(other, bytes.clone())),
             RelayStage::Connecting { server, client } => self.on_answer(node, id, server, client, bytes),
-            RelayStage::Checking { client, .. } => token_check::on_verdict(node, id, client, bytes),
+            RelayStage::Checking { client, .. } => self.verdicts.on_response(node, id, client, bytes),
             RelayStage::AwaitingIntroduction { by } => relayed::on_introduction(node, id, by, bytes),
             RelayStage::Waiting { .. } => {
                 node.reject(id, "received a frame before the relay request was accepted".into())
@@ -184,8 +218,8 @@ impl Relays {
             Ok(found) => format!("{found} responded at its address instead"),
             Err(reason) => reason,
         };
-        decline(node, client, &format!("connecting to {server} failed: {reason}"));
         node.close(id);
+        self.give_up(node, client, &format!("connecting to {server} failed: {reason}"));
     }
 
     /// Forgets a closed connection, and closes the other connection of the same relay.
@@ -202,7 +236,7 @@ impl Relays {
                 self.calls.remove(&(server, id));
                 if matches!(node.links.relay(client), Some(RelayStage::Waiting { call, .. }) if call == Some(id))
                 {
-                    decline(node, client, &format!("{server} is not responding"));
+                    self.give_up(node, client, &format!("{server} is not responding"));
                 }
                 self.dial_for_waiting_clients(node, server);
             }
@@ -214,14 +248,6 @@ impl Relays {
 /// Sends the relay's handshake on a connection to the destination that just opened.
 pub(super) fn on_dialed(node: &mut Node, id: LinkId) {
     node.send(id, &Frame::RelayHello(identity::hello(node, Role::Peer)));
-}
-
-/// Closes a connection whose relay wasn't set up in time, or whose `LAST_FRAMES` period is over.
-pub(crate) fn on_deadline(node: &mut Node, id: LinkId, stage: RelayStage) {
-    match stage {
-        RelayStage::Waiting { server, .. } => decline(node, id, &format!("{server} is not responding")),
-        _ => node.close(id),
-    }
 }
 
 /// Turns away the clients that are waiting to be relayed to a previous leader. That server may be frozen, so

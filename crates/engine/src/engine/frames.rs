@@ -215,8 +215,9 @@ impl Engine {
                     node.links.set_deadline(id, Some(node.now + PROBE_EVERY));
                 }
             }
+            LinkStage::Client(_) if node.links.is_unconfirmed(id) => node.close(id),
             LinkStage::Client(_) => readers::on_attach_deadline(node, id),
-            LinkStage::Relay(stage) => relay::on_deadline(node, id, *stage),
+            &LinkStage::Relay(stage) => self.connections.relays.on_deadline(node, id, stage),
             LinkStage::Surveying | LinkStage::CheckingAddress => node.close(id),
             LinkStage::CheckingFormerAddress => former_address::on_deadline(node, id),
             LinkStage::Dialing => {}

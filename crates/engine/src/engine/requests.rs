@@ -10,7 +10,7 @@ use atomix_session::Action;
 use super::Engine;
 use super::runs::NO_SESSION;
 use crate::admission::{access, sessions};
-use crate::connections::spares;
+use crate::connections::{spares, voter_check};
 use crate::leader::Leader;
 use crate::node::Node;
 use crate::reads::readers;
@@ -69,9 +69,7 @@ impl Engine {
                 self.connections.relays.on_request(node, id, &to, self.members.waiting_on(id) > 0)
             }
             (ClientRequest::Status, _) => self.send_status(id),
-            (ClientRequest::Counters, _) => {
-                self.node.respond(id, ClientResponse::Counters(self.named_counters()))
-            }
+            (ClientRequest::Counters, _) => self.send_counters(id),
             (ClientRequest::Setup, _) => setup::on_request(node, &self.members.presences, id),
             (ClientRequest::Manage(manage), _) => self.members.on_manage(node, id, manage),
             (ClientRequest::Backup(request), _) if let Some(state) = node.has_state() => {
@@ -105,8 +103,16 @@ impl Engine {
 
     fn send_status(&mut self, id: LinkId) {
         let mut status = Box::new(self.status(self.node.now));
+        if self.node.links.is_unconfirmed(id) {
+            *status = voter_check::own_identity(*status);
+        }
         self.node.omit_foreign_addresses(id, &mut status);
         self.node.respond(id, ClientResponse::Status(status));
+    }
+
+    fn send_counters(&mut self, id: LinkId) {
+        let counters = if self.node.links.is_unconfirmed(id) { Vec::new() } else { self.named_counters() };
+        self.node.respond(id, ClientResponse::Counters(counters));
     }
 
     fn open(&mut self, id: LinkId, open: OpenSession) {

@@ -47,7 +47,18 @@ pub(crate) struct Link {
     pub(crate) unanswered: u32,
     /// Set if this connection carries a relayed client. `origin` then describes the client, not the relay.
     pub(crate) relayed: Option<Relayed>,
+    pub(crate) voter_check: VoterCheck,
     deadline: Option<LocalTime>,
+}
+
+/// How far a reserve member has got with asking a voter whether a client's name has any permissions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum VoterCheck {
+    /// The question is answered, or doesn't arise.
+    Settled,
+    Pending,
+    /// The client was admitted without an answer, so it must learn nothing about the rest of the cluster.
+    Unconfirmed,
 }
 
 impl Link {
@@ -109,7 +120,7 @@ pub(crate) enum RelayStage {
     Connecting { server: RelayTarget, client: LinkId },
     /// Either connection of an established relay. Its frames are forwarded to `other`.
     Forwarding { server: RelayTarget, other: LinkId },
-    /// A connection to a voter that is checking a client's access token and handshake. The client's
+    /// A connection to a voter that is checking a client's permissions and handshake. The client's
     /// connection is still `Waiting`.
     Checking { server: RelayTarget, client: LinkId },
     /// On the destination server, a connection from a relay that hasn't yet said who its client is. `by` has
@@ -250,6 +261,7 @@ impl Links {
             avoids_persistent: false,
             unanswered: 0,
             relayed: None,
+            voter_check: VoterCheck::Settled,
             deadline: None,
         };
         self.map.insert(id, link);
@@ -259,6 +271,10 @@ impl Links {
         self.set_deadline(id, None);
         self.parked.remove(&id);
         self.map.remove(&id)
+    }
+
+    pub(crate) fn is_unconfirmed(&self, id: LinkId) -> bool {
+        self.link(id).is_some_and(|link| link.voter_check == VoterCheck::Unconfirmed)
     }
 
     pub(crate) fn link(&self, id: LinkId) -> Option<&Link> {

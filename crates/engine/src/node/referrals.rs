@@ -69,7 +69,9 @@ impl Node {
         let addresses = members.filter_map(|member| self.referral_to(member)).collect();
         let servers = ClientResponse::Servers(Servers { configuration: configuration.index, addresses });
         for id in links {
-            self.respond(*id, servers.clone());
+            if !self.links.is_unconfirmed(*id) {
+                self.respond(*id, servers.clone());
+            }
         }
     }
 

@@ -8,12 +8,16 @@ use atomix_protocol::client::ClientResponse;
 use atomix_protocol::setup::Setup;
 
 use crate::autopilot;
+use crate::connections::voter_check::NO_VERDICT;
 use crate::members::presence::Presences;
 use crate::node::Node;
 use crate::options::Options;
 
 /// Responds to a `Setup` request.
 pub(crate) fn on_request(node: &mut Node, presences: &Presences, id: LinkId) {
+    if node.links.is_unconfirmed(id) {
+        return node.refuse_and_close(id, NO_VERDICT);
+    }
     let mut setup = Setup::default();
     setup.version = env!("CARGO_PKG_VERSION").into();
     setup.levels = node.levels.own.clone();

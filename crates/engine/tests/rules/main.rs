@@ -51,6 +51,7 @@ mod readers;
 mod readiness;
 mod reads;
 mod relays;
+mod reserve_access;
 mod restored_cluster;
 mod retired_certificates;
 mod revocation;

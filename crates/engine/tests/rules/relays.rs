@@ -460,10 +460,10 @@ fn a8_a_server_with_old_rules_calls_no_new_server() {
 }
 
 #[test]
-fn a8_a_reserve_member_asks_a_voter_only_if_a_token_decides() {
+fn a8_a_reserve_member_asks_a_voter_about_every_client_but_a_server() {
     let billing = certificate("billing");
     for (name, has_token, asks) in
-        [(&*billing, true, true), (&*billing, false, false), (SECOND_SERVER, true, false)]
+        [(&*billing, true, true), (&*billing, false, true), (SECOND_SERVER, true, false)]
     {
         let mut recovered = on_disk(3);
         recovered.configuration.as_mut().expect("a member").members[0].kind = MemberKind::Reserve;

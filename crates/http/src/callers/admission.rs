@@ -1,8 +1,9 @@
 //! Checks a caller's credentials by asking the servers for their status, which any permission allows.
 //!
 //! This must work without a leader, so that operators can see what is wrong. However, a server that doesn't
-//! have the ACL rules accepts every client without a token. That is true of a reserve member, and of a server
-//! that was down when the first rule was added, so their acceptance alone isn't enough.
+//! have the ACL rules accepts every client without a token. That is true of a reserve member that can't reach
+//! a voter, and of a server that was down when the first rule was added, so their acceptance alone isn't
+//! enough.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
