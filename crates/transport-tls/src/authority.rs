@@ -56,12 +56,14 @@ impl Validity {
 /// let created = Authority::new("prod", Validity::days(3650))?;
 /// let loaded = Authority::from_pem(created.certificate_pem(), created.key_pem())?;
 /// assert_eq!(loaded.cluster(), "prod");
+/// assert!(loaded.expires_at() > std::time::SystemTime::now());
 /// let issued = loaded.server(&["10.0.0.1:8701"], Validity::days(90))?;
 /// assert!(issued.certificate_pem().starts_with("-----BEGIN CERTIFICATE-----"));
 /// # Ok::<(), atomix_transport_tls::TlsError>(())
 /// ```
 pub struct Authority {
     cluster: String,
+    expires_at: SystemTime,
     certificate: String,
     key: String,
     issuer: Issuer<'static, KeyPair>,
@@ -81,6 +83,7 @@ impl Authority {
         let certificate = params.self_signed(&key).map_err(invalid)?.pem();
         Ok(Authority {
             cluster: cluster.into(),
+            expires_at: params.not_after.into(),
             certificate,
             key: key.serialize_pem(),
             issuer: Issuer::new(params, key),
@@ -116,6 +119,7 @@ impl Authority {
         let uri = certificate::uris(own).and_then(|mut uris| uris.pop()).ok_or_else(foreign)?;
         let authority = Authority {
             cluster: uri[SCHEME.len()..].into(),
+            expires_at: certificate::not_after(own).ok_or_else(foreign)?,
             certificate: certificate.text.clone(),
             key: key.serialize_pem(),
             issuer: Issuer::new(ca_params(&key), key),
@@ -129,6 +133,12 @@ impl Authority {
     #[must_use]
     pub fn cluster(&self) -> &str {
         &self.cluster
+    }
+
+    /// Returns when the CA expires. After that, other TLS libraries reject the certificates that it issued.
+    #[must_use]
+    pub fn expires_at(&self) -> SystemTime {
+        self.expires_at
     }
 
     /// Returns the CA's certificate in PEM format. Servers and clients use it as their CA file.
@@ -208,7 +218,8 @@ impl Authority {
             names.iter().map(|name| format!("{SCHEME}{}/{role}/{name}", self.cluster)).collect();
         Holder::named(&uris, validity.until).map_err(invalid)?;
         for text in uris {
-            params.subject_alt_names.push(uri(text)?);
+            // Java ignores all of a certificate's names if one of its URIs has brackets in the path.
+            params.subject_alt_names.push(uri(text.replace('[', "%5B").replace(']', "%5D"))?);
         }
         validity.apply(&mut params)?;
         params.distinguished_name.push(DnType::CommonName, format!("{:.64}", names[0]));

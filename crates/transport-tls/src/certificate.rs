@@ -47,7 +47,8 @@ pub(crate) struct Holder {
     pub(crate) cluster: String,
     /// The `NAME` part of each server URI, which is an address or a server ID. Empty for a client.
     pub(crate) server_names: Vec<String>,
-    /// All of the Atomix URIs, separated by single spaces. This is the value of `Connection::peer`.
+    /// All of the Atomix URIs, separated by single spaces and with their brackets unescaped. This is the
+    /// value of `Connection::peer`.
     pub(crate) peer: String,
     pub(crate) expires_at: SystemTime,
 }
@@ -59,6 +60,7 @@ impl Holder {
     }
 
     pub(crate) fn named(uris: &[String], expires_at: SystemTime) -> Result<Self, String> {
+        let uris = Vec::from_iter(uris.iter().map(|uri| unescape_brackets(uri)));
         let parts = uris.iter().map(|uri| split(uri)).collect::<Result<Vec<_>, _>>()?;
         let &[cluster, role, _] = parts.first().ok_or("it has no atomix URI")?;
         if parts.iter().any(|part| part[0] != cluster) {
@@ -92,6 +94,11 @@ impl Holder {
         let is_shared = |own: &str| other.addresses().any(|name| name.eq_ignore_ascii_case(own));
         self.is_server() && has_no_id(self) && has_no_id(other) && !self.addresses().any(is_shared)
     }
+}
+
+/// Restores the brackets of an IPv6 address. A URI's path must escape them, but stored certificates may not.
+fn unescape_brackets(uri: &str) -> String {
+    uri.replace("%5B", "[").replace("%5b", "[").replace("%5D", "]").replace("%5d", "]")
 }
 
 /// Validates an Atomix URI and splits it into its cluster, role and name.

@@ -163,7 +163,7 @@ async fn refresh(transport: &TlsTransport) {
         } else if has_passed(transport.chain_expires_at()) {
             tracing::error!(
                 "a CA in this process's TLS certificate chain has expired, so new connections may fail: \
-                 replace it"
+                 rotate the CA"
             );
         }
     }

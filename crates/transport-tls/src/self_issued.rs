@@ -68,7 +68,10 @@ mod issuing {
         let mut params = CertificateParams::new(Vec::from_iter(hosts))
             .map_err(|error| TlsError::Invalid(format!("can't issue the certificate: {error}")))?;
         params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
-        let own = names.own.iter().map(String::as_str).filter(|address| valid_host(address).is_some());
+        // `ANY_SERVER` covers an IPv6 address too. In a URI, Java can't read its brackets, and Atomix 0.2.0
+        // can't read their escaped form.
+        let fits_uri = |address: &&str| valid_host(address).is_some() && !address.contains('[');
+        let own = names.own.iter().map(String::as_str).filter(fits_uri);
         let now = SystemTime::now();
         let validity = Validity::between((now - VALID_FOR).max(UNIX_EPOCH), now + VALID_FOR);
         let issued = authority.issue(params, "server", &Vec::from_iter(own.chain([ANY_SERVER])), validity)?;

@@ -88,7 +88,7 @@ async fn a_certificate_that_ends_soon_is_a_finding_until_it_is_renewed() -> Test
 async fn the_end_of_the_ca_counts_too() -> Test {
     let (_cluster, authority, doctor) = with_tls(10, 365).await?;
     let report = report_of(&doctor(&authority, "operator"), &[(Warning, Subject::Certificate)]).await;
-    says(&report.findings[0], " days", "or the CA");
+    says(&report.findings[0], " days", "rotate the CA");
     Ok(())
 }
 

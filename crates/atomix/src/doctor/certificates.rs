@@ -25,8 +25,9 @@ const ALL_FILES: [Files; 3] = [
         gauges: "certificate",
         name: "TLS files",
         certificate: "a certificate in the chain",
-        renewal: "renew the certificate. If it is the server's own certificate rather than an intermediate or \
-            the CA, use `atomix cert server`",
+        renewal: "if it is the CA, as it always is with `tls-ca-key`, rotate the CA as the manual's \
+            TLS page describes. `openssl x509 -in ca.pem -noout -enddate` shows when the CA expires. \
+            Otherwise, renew the certificate, with `atomix cert server` if it is the server's own",
     },
     Files {
         gauges: "http_certificate",

@@ -167,6 +167,9 @@ pub(crate) enum Cert {
         /// Days until the CA expires
         #[arg(long, default_value = "3650", value_parser = value_parser!(u32).range(1..))]
         days: u32,
+        /// Allow a name that Go and Java can't use, such as `prod.`, to rotate a CA that already has it
+        #[arg(long)]
+        keep_name: bool,
         /// Print JSON
         #[arg(long)]
         json: bool,

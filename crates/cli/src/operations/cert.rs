@@ -4,6 +4,7 @@ use std::fs::{self, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use atomix::host::files::{self, Need};
 use atomix::tls::{Authority, Issued, TlsError, Validity};
@@ -18,7 +19,10 @@ const CA: &str = "ca";
 
 pub(crate) fn run(args: Cert) -> Result {
     match args {
-        Cert::Init { cluster, dir, days, json } => {
+        Cert::Init { cluster, dir, days, keep_name, json } => {
+            if !keep_name {
+                check_new_name(&cluster)?;
+            }
             let ca =
                 Authority::new(&cluster, Validity::days(days)).map_err(|error| failure!(Usage, "{error}"))?;
             if ["ca.pem", "ca.key"].iter().any(|name| dir.join(name).exists()) {
@@ -33,6 +37,21 @@ pub(crate) fn run(args: Cert) -> Result {
         }
         Cert::Client { name, options } => issue(&options, &name, |ca, validity| ca.client(&name, validity)),
     }
+}
+
+/// Rejects a cluster name that would make Go and Java reject the certificates. The name is the authority of
+/// their URIs, so those languages parse the part after any `@` as a DNS name, which can't have an empty
+/// label.
+fn check_new_name(cluster: &str) -> Result {
+    let host = cluster.rsplit('@').next().unwrap_or(cluster);
+    if !host.is_empty() && host.split('.').any(str::is_empty) {
+        bail!(
+            Usage,
+            "Go and Java can't read certificates for the name {cluster:?}: remove any dot that isn't between \
+             two other characters. To rotate a CA that already has this name, add --keep-name"
+        );
+    }
+    Ok(())
 }
 
 fn issue(
@@ -50,6 +69,14 @@ fn issue(
     };
     let ca = Authority::from_pem(read("ca.pem")?, read("ca.key")?)
         .map_err(|error| failure!(Usage, "{}: {error}", dir.display()))?;
+    if ca.expires_at() < SystemTime::now() {
+        bail!(
+            "the CA in {} has expired, so clients would reject its certificates: rotate it, starting with \
+             `atomix cert init {} --dir new-ca`",
+            dir.display(),
+            ca.cluster()
+        );
+    }
     let issued = sign(&ca, Validity::days(*days)).map_err(|error| failure!(Usage, "{error}"))?;
     let stem = out.clone().unwrap_or_else(|| dir.join(file));
     if stem.file_name().is_none_or(|name| name.eq_ignore_ascii_case(CA)) {

@@ -171,6 +171,28 @@ async fn certificates_are_replaced_under_load_without_a_failed_write() {
 }
 
 #[tokio::test]
+async fn cert_rejects_an_expired_ca_and_a_new_name_that_go_and_java_cannot_use() {
+    let shell = Shell::new();
+    for name in ["prod.", "a..b", "a@.b"] {
+        shell.run(&format!("cert init {name}")).await.check(2, &["Go and Java", "--keep-name"]);
+    }
+    shell.out("cert init prod.eu_1 --dir new").await;
+    shell.out("cert init prod. --keep-name --dir kept").await;
+    shell.out("cert client ada --dir kept").await;
+
+    let expired = Authority::new("prod", Validity::between(UNIX_EPOCH, UNIX_EPOCH)).expect("a CA");
+    shell.write("ca.pem", expired.certificate_pem());
+    shell.write("ca.key", expired.key_pem());
+    for command in ["cert client ada", "cert server one:1"] {
+        shell.run(command).await.check(1, &["has expired", "rotate"]);
+    }
+    // During a rotation, only the CA that belongs to the key counts.
+    shell.write("ca.pem", expired.certificate_pem().to_owned() + &shell.read("new/ca.pem"));
+    shell.write("ca.key", shell.read("new/ca.key"));
+    shell.out("cert client ada").await;
+}
+
+#[tokio::test]
 async fn an_expired_certificate_is_refused() {
     let mut shell = Shell::new();
     let addresses = free_addresses(2).expect("ports");

@@ -128,6 +128,17 @@ fn unclear_identities_are_refused() {
 }
 
 #[test]
+fn an_ipv6_address_is_issued_escaped_and_read_in_both_forms() {
+    let issued = World::new().ca.server(&["[::1]:1"], valid()).unwrap();
+    let der = issued.files().read().unwrap().identity.unwrap().0.certificates().unwrap().remove(0);
+    assert_eq!(crate::certificate::uris(&der).unwrap(), ["atomix://prod/server/%5B::1%5D:1"]);
+    for name in ["%5B::1%5D:1", "%5b::1%5d:1", "[::1]:1"] {
+        let holder = Holder::named(&[format!("atomix://prod/server/{name}")], SystemTime::now()).unwrap();
+        assert_eq!((&*holder.server_names[0], &*holder.peer), ("[::1]:1", "atomix://prod/server/[::1]:1"));
+    }
+}
+
+#[test]
 fn a_malformed_uri_is_not_overlooked() {
     let issued = World::new().ca.client("xyz", valid()).unwrap();
     let mut der = issued.files().read().unwrap().identity.unwrap().0.certificates().unwrap()[0].to_vec();

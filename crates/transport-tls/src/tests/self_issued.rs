@@ -23,7 +23,7 @@ async fn the_certificate_covers_each_way_to_reach_the_server_and_no_other() {
     let mut listener = server.listen(ADDRESS).await.unwrap();
     let own = texts(&[ADDRESS, "[fd00::1]:1", "/run/socket"]);
     listener.set_addresses(&own, &texts(&["all.example.:1"])).unwrap();
-    assert_eq!(server.server_names(), [ADDRESS, "[fd00::1]:1", "*"]);
+    assert_eq!(server.server_names(), [ADDRESS, "*"]);
     let client = world.client();
     let covered = ["one", "[fd00::1]", "all.example", "all.example.", "localhost", "127.0.0.1", "[::1]"];
     for host in covered.into_iter().chain(["balancer.example", "[fd00::2]"]) {
