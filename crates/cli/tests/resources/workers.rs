@@ -120,6 +120,19 @@ async fn an_aborted_command_is_stopped_and_its_group_continues() {
 }
 
 #[tokio::test]
+async fn an_aborted_task_is_listed_as_such_until_its_worker_stops() {
+    let (cluster, shell) = with_tasks("a", "--unique").await;
+    let atomix = atomix::Atomix::connect(cluster.addresses()).await.expect("a client");
+    let tasks: atomix::DistributedTaskQueue<String> = atomix.get("/t").await.expect("the queue");
+    let _taken = tasks.take().await.expect("a task");
+    assert!(shell.out("tasks list /t").await.contains("in hand for"));
+    shell.out("tasks abort /t --key a").await;
+    let table = shell.out("tasks list /t").await;
+    assert!(table.contains("aborted") && !table.contains("in hand"), "{table}");
+    assert_eq!(listed(&shell).await[0]["aborted"], true);
+}
+
+#[tokio::test]
 async fn a_late_command_goes_on_until_its_task_is_lost() {
     let (_cluster, shell) = with_tasks("a", "--patience 50ms --backoff none").await;
     // A list can miss a task that changes its state meanwhile.

@@ -113,6 +113,7 @@ interface Task {
   priority: number;
   headers: Record<string, string>;
   unreadable: boolean;
+  aborted: boolean;
   age_ms: number | null;
   delay_ms: number;
   running_ms: number | null;

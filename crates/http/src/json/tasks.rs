@@ -54,6 +54,9 @@ pub struct TaskFacts {
     reason: Option<&'static str>,
     /// Whether the task is waiting for a Rust worker that can decode it.
     unreadable: bool,
+    /// Whether the task was aborted, and is only in progress until its worker stops.
+    #[schema(required = false)]
+    aborted: bool,
     /// The last five errors, oldest first.
     errors: Vec<TaskError>,
     key: Option<String>,
@@ -90,6 +93,7 @@ impl From<&TaskInfo<Any>> for TaskFacts {
             attempts: task.attempts,
             reason: task.returned.is_some().then(|| reason(task.returned)),
             unreadable: task.is_unreadable,
+            aborted: task.is_aborted,
             errors: errors.collect(),
             key: task.key.clone(),
             group: task.group.clone(),

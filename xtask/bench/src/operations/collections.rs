@@ -185,6 +185,7 @@ fn add_settings_and_extras(scene: &mut Scene, count: u32, dead: Index) {
     scene.command(47, "AddTracked", me, (task(count), extras)).gives(FIRST);
     scene.query(48, "Track", dead);
     scene.query(54, "Waited", dead);
+    scene.query(55, "Aborted", (dead, dead));
     scene.query(44, "Imported", [7_u8; 16]);
     scene.query(40, "Status", ());
     scene.query(41, "ListExtras", (0_u8, Index::ZERO));

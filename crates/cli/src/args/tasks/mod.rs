@@ -119,7 +119,7 @@ Task counts in the first line:
               group.
   delayed     Tasks that are waiting for their delay or backoff to pass.
   unreadable  Tasks that are waiting because a worker couldn't decode them.
-  in hand     Tasks that are in progress.
+  in hand     Tasks that are in progress, including aborted ones whose workers haven't stopped yet.
   dead        Tasks that used up their attempts or failed permanently.
 
 The counts are followed by the queue's settings, its workers and its schedules. For the columns of
@@ -135,7 +135,8 @@ Columns:
   id          The task's ID.
   state       `waiting`, `in hand` (in progress) or `dead`. A waiting task is `unreadable` if the
               workers that received it couldn't decode it. A task is `late` if a worker is still
-              running it after the queue's --patience ran out.
+              running it after the queue's --patience ran out. An `aborted` task counts as in hand
+              until its worker has stopped.
   age         The time since the task was submitted.
   attempts    The number of attempts so far.
   due         When a waiting task is ready to run.

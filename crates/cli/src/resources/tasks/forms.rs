@@ -28,6 +28,7 @@ pub(super) fn utc(time: SystemTime) -> String {
 fn state(task: &Task) -> String {
     match (task.state, task.running_for) {
         (TaskState::Dead, _) => "dead".into(),
+        _ if task.is_aborted => "aborted".into(),
         (TaskState::InHand, Some(time)) => format!("in hand for {}", rough(time)),
         (TaskState::InHand, None) => "in hand".into(),
         (_, Some(time)) => format!("late, runs for {}", rough(time)),
@@ -84,8 +85,11 @@ pub(super) fn dead_line(task: &Task) -> String {
 /// Formats all of a task's details as multiple lines of text.
 pub(super) fn as_text(task: &Task) -> String {
     let mut table = Table::new(["id".into(), task.id.to_string()]);
-    let explanation =
-        if task.is_unreadable { " (waiting for a worker that can decode the task)" } else { "" };
+    let explanation = match task {
+        Task { is_unreadable: true, .. } => " (waiting for a worker that can decode the task)",
+        Task { is_aborted: true, .. } => " (waiting for its worker to stop)",
+        _ => "",
+    };
     table.row(["state", &(state(task) + explanation)]);
     table.row(["age", &or_dash(task.age.map(rough))]);
     table.row(["attempts", &task.attempts.to_string()]);

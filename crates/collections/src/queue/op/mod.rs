@@ -182,6 +182,9 @@ operations! {
         /// Returns how many milliseconds a task had been due when the attempt with this fencing token began,
         /// or `None` if that attempt isn't in progress.
         54: Waited(token: Index) -> Option<u64>,
+        /// Returns the IDs from `first` to `last` of the tasks that [`Abort`] stopped, but whose attempts
+        /// haven't ended yet.
+        55: Aborted(first: Index, last: Index) -> Vec<Index>,
     }
     close { 17 }
 }

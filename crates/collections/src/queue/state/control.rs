@@ -14,7 +14,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Queue, decide};
-use crate::queue::op::{Abort, Outcome, PauseFor, Reader, ResumesIn, RunNow};
+use crate::queue::op::{Abort, Aborted, Outcome, PauseFor, Reader, ResumesIn, RunNow};
 use crate::queue::settings::milliseconds;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -81,6 +81,12 @@ impl Apply<Abort> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Abort { task }: Abort) -> bool {
         self.extend();
         self.select_all(&task).filter(|id| self.abort(cx, *id)).count() > 0
+    }
+}
+
+impl Answer<Aborted> for Queue {
+    fn answer(&self, _: &QueryContext, Aborted { first, last }: Aborted) -> Vec<Index> {
+        self.control.aborted.range(first..).map(|(id, ())| *id).take_while(|id| *id <= last).collect()
     }
 }
 

@@ -14,7 +14,7 @@ use atomix_testkit::loopback::{Loopback, ready};
 
 use super::tasks::{MS, SECOND, defaults, numbers, only, rules_of_0_1_6, take};
 use super::{Numbers, loopback, poll};
-use crate::queue::op::{Abort, PauseFor, RunNow, Selector, Stopping};
+use crate::queue::op::{Abort, Aborted, PauseFor, RunNow, Selector, Stopping};
 use crate::queue::*;
 use crate::{DistributedMap, MapError, register};
 
@@ -40,7 +40,11 @@ fn l17_an_aborted_task_is_fenced_at_once_and_holds_up_its_group_until_its_attemp
         let results = ready(DistributedMap::<u8, u8>::open(worker.handle().session(), "/results")).unwrap();
         let id = submit_group(&other);
         let task = take(&worker).unwrap();
+        assert!(!only(&other, TaskState::InHand).is_aborted);
         assert_eq!([ready(other.abort(id)), ready(other.abort(id))], [Ok(true), Ok(true)]);
+        assert!(
+            only(&other, TaskState::InHand).is_aborted && ready(other.get(id)).unwrap().unwrap().is_aborted
+        );
         loopback.snapshot_and_restore(register(Registry::new()));
         assert!(poll(&mut pin!(task.lost())).is_ready());
         assert!(matches!(ready(results.fenced(&task).put(&1, &1)), Err(MapError::Fenced(_))));
@@ -222,6 +226,9 @@ fn the_new_calls_are_not_done_before_the_upgrade_is_finished() {
     }
     assert_eq!((ready(tasks.is_paused()), ready(tasks.resumes_in())), (Ok(false), Ok(None)));
     assert_eq!(only(&tasks, TaskState::Waiting).delay, DAY);
+    ready(tasks.submit(&2)).unwrap();
+    let _task = take(&tasks).unwrap();
+    assert!(!only(&tasks, TaskState::InHand).is_aborted);
 }
 
 #[test]
@@ -233,6 +240,7 @@ fn the_bytes_of_task_control_never_change() {
         Stopping { worker: SessionId(7) },
     );
     assert_eq!(postcard::to_allocvec(&commands).unwrap(), [0, 5, 1, 1, b'k', 6, 7]);
+    assert_eq!(postcard::to_allocvec(&Aborted { first: Index(8), last: Index(9) }).unwrap(), [8, 9]);
 
     let loopback = loopback();
     let tasks = numbers(&loopback, defaults().attempts(2));

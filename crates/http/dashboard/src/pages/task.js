@@ -79,6 +79,7 @@ export function taskItem(path, task, readAt) {
       {},
       h("strong", {}, `Task ${id}`),
       task.unreadable && badge("a worker couldn't decode it", "warn"),
+      task.aborted && badge("canceled, waiting for its worker to stop", "warn"),
       state === "waiting" &&
         task.delay_ms > 0 &&
         button("Run now", () => askToRunNow(path, task), { name: `Run task ${id} now` }),

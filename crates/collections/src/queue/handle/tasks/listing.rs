@@ -4,17 +4,18 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use atomix_resource::{Consistency, Index};
+use atomix_resource::{Consistency, Handle, Index, ResourceError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{DistributedTaskQueue, status};
+use crate::queue::Queue;
 use crate::queue::error::QueueError;
 use crate::queue::handle::read;
 use crate::queue::handle::schedule::wall_clock::{WallTime, from_millis};
 use crate::queue::op::{
-    AttemptEnd, Count, Extras, FindExtras, Inspection, ListExtras, Returned, Selector, Summary, TaskCounts,
-    TaskState,
+    Aborted, AttemptEnd, Count, Extras, FindExtras, Inspection, ListExtras, Returned, Selector, Summary,
+    TaskCounts, TaskState,
 };
 
 /// A task in a queue, along with its current state, options and recent errors.
@@ -47,6 +48,9 @@ pub struct TaskInfo<T> {
     /// Whether the task is waiting because a worker couldn't decode it. If so, the last entry in `errors`
     /// explains why.
     pub is_unreadable: bool,
+    /// Whether the task was [aborted](DistributedTaskQueue::abort), and is only in progress until its worker
+    /// stops. This is always `false` until all servers run Atomix 0.3.0 and their upgrade is finished.
+    pub is_aborted: bool,
     /// The task's priority.
     pub priority: i8,
     /// The task's deduplication key, if it has one.
@@ -97,7 +101,7 @@ impl AttemptError {
 }
 
 impl<T: DeserializeOwned> TaskInfo<T> {
-    fn new((summary, extras): (Summary, Extras)) -> Self {
+    fn new((summary, extras): (Summary, Extras), aborted: &[Index]) -> Self {
         TaskInfo {
             id: summary.id,
             state: summary.state,
@@ -109,6 +113,7 @@ impl<T: DeserializeOwned> TaskInfo<T> {
             returned: summary.item.returned,
             errors: summary.errors.into_iter().map(AttemptError::new).collect(),
             is_unreadable: summary.is_unreadable,
+            is_aborted: aborted.binary_search(&summary.id).is_ok(),
             priority: summary.priority,
             key: summary.key,
             tick: summary.tick.map(from_millis),
@@ -116,6 +121,25 @@ impl<T: DeserializeOwned> TaskInfo<T> {
             headers: extras.headers.into_iter().collect(),
         }
     }
+}
+
+/// Converts the tasks that a query found, which are ordered by ID, and finds out which of them were aborted.
+async fn described<T: DeserializeOwned>(
+    queue: &Handle<Queue>,
+    found: Vec<(Summary, Extras)>,
+) -> Result<Vec<TaskInfo<T>>, QueueError> {
+    let aborted = match &found[..] {
+        [(first, _), ..] if first.state == TaskState::InHand => {
+            let range = Aborted { first: first.id, last: found[found.len() - 1].0.id };
+            match queue.query(&range, Consistency::Linearizable).await {
+                // The cluster's upgrade isn't finished.
+                Err(ResourceError::NotUnderstood { .. }) => Vec::new(),
+                aborted => aborted?.1,
+            }
+        }
+        _ => Vec::new(),
+    };
+    Ok(found.into_iter().map(|task| TaskInfo::new(task, &aborted)).collect())
 }
 
 /// # Listing and counting tasks
@@ -150,7 +174,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     ) -> impl Future<Output = Result<Vec<TaskInfo<T>>, QueueError>> + Send + use<T> {
         let after = after.unwrap_or(Index::ZERO);
         let list = self.handle().query(&ListExtras { state, after }, Consistency::Linearizable);
-        async move { Ok(list.await?.1.into_iter().map(TaskInfo::new).collect()) }
+        let queue = self.handle().clone();
+        async move { described(&queue, list.await?.1).await }
     }
 
     /// Returns the task with the given ID, or `None` if it isn't in the queue, for example because it was
@@ -216,6 +241,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         task: Selector,
     ) -> impl Future<Output = Result<Option<TaskInfo<T>>, QueueError>> + Send + use<T> {
         let find = self.handle().query(&FindExtras { task }, Consistency::Linearizable);
-        async move { Ok(find.await?.1.map(TaskInfo::new)) }
+        let queue = self.handle().clone();
+        async move { Ok(described(&queue, Vec::from_iter(find.await?.1)).await?.pop()) }
     }
 }

@@ -163,6 +163,16 @@ impl World {
                     (self.is_paused, self.pause_end) = (true, Some(self.now + ms));
                 }
             }
+            "Aborted" => {
+                let bound = |at: u64| {
+                    self.tasks.get(at as usize).map_or(Index(at * u64::from(u32::MAX)), |task| task.id)
+                };
+                let (first, last) = (bound(step.below(3)), bound(step.below(8)));
+                let expected =
+                    self.tasks.iter().filter(|task| task.is_aborted && (first..=last).contains(&task.id));
+                let expected = Vec::from_iter(expected.map(|task| task.id));
+                assert_eq!(self.client.ask(Aborted { first, last }), expected);
+            }
             "ResumesIn" => {
                 assert_eq!(self.client.ask(ResumesIn {}), self.pause_end.map(|end| end - self.now))
             }

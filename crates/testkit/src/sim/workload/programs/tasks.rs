@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use atomix_collections::queue::op::{
-    Abort, Acquit, AddTracked, Cancel, Declare, Extras, Find, HasOrigins, Import, ImportId, ImportOnce,
-    Imported, List, LocalTick, NewTask, Origin, Outcome, PauseFor, QueueRecord, ResumesIn, RunNow, Selector,
-    Span, Stopping, Survey, TaskRecord, Tick, Track, Tracking, Waited,
+    Abort, Aborted, Acquit, AddTracked, Cancel, Declare, Extras, Find, HasOrigins, Import, ImportId,
+    ImportOnce, Imported, List, LocalTick, NewTask, Origin, Outcome, PauseFor, QueueRecord, ResumesIn,
+    RunNow, Selector, Span, Stopping, Survey, TaskRecord, Tick, Track, Tracking, Waited,
 };
 use atomix_collections::queue::{Failure, Queue, TakenTask, TaskOptions, TaskState};
 use atomix_collections::{DistributedQueue, DistributedTaskQueue};
@@ -192,6 +192,8 @@ impl User {
         queue.command(&PauseFor { ms: PAUSE.as_millis() as u64 }).await?;
         queue.command(&PauseFor { ms: 1 }).await?;
         queue.command(&Abort { task: Selector::Id(id) }).await?;
+        let aborted = queue.query(&Aborted { first: id, last: id }, Consistency::Linearizable).await?.1;
+        check!(Invariant::ResourceGuarantees, aborted.is_empty(), "a task without a worker remains aborted")?;
         if queue.query(&ResumesIn {}, Consistency::Linearizable).await?.1.is_none() {
             self.check_not_early("a queue's pause", PAUSE, began)?;
         }
