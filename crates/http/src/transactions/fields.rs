@@ -24,8 +24,8 @@ pub(super) fn excerpt(text: &str) -> String {
     shortened(text, SHOWN, 0)
 }
 
-/// Parses a duration such as `50ms`, `1.5s`, `2m`, `1h` or `7d`. Units can be combined in descending order, as
-/// in `1h30m`.
+/// Parses a duration such as `50ms`, `1.5s`, `2m`, `1h` or `1.5d`. Units can be combined in descending order,
+/// as in `1h30m`.
 ///
 /// # Errors
 /// Returns a message that explains why `text` isn't a valid duration.
@@ -34,14 +34,27 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     if text.parse::<u64>().is_ok() {
         return Err(format!("`{text}` needs a unit: ms, s, m, h or d"));
     }
-    // Only a `Span` can have days, and only a `SignedDuration` can be as long as clients make "forever".
-    let with_days = |_| text.parse::<Span>()?.to_duration(SpanRelativeTo::days_are_24_hours());
-    let parsed = text.parse::<SignedDuration>().or_else(with_days).ok();
+    let parsed = span(text).or_else(|| fractional_days(text));
     // The library would read the comma in `1,500s` as a decimal point.
     let exact = parsed.filter(|time| time.subsec_nanos() % 1_000_000 == 0 && !text.contains(','));
     exact.and_then(|time| time.as_millis().try_into().ok()).map(Duration::from_millis).ok_or_else(|| {
         format!("`{text}` is not a duration such as 50ms, 1.5s, 1h30m or 7d, in whole milliseconds")
     })
+}
+
+fn span(text: &str) -> Option<SignedDuration> {
+    // Only a `Span` can have days, and only a `SignedDuration` can be as long as clients make "forever".
+    let with_days = |_| text.parse::<Span>()?.to_duration(SpanRelativeTo::days_are_24_hours());
+    text.parse::<SignedDuration>().or_else(with_days).ok()
+}
+
+/// Parses a duration that ends in a fraction of days or weeks. The library allows fractions only up to hours.
+fn fractional_days(text: &str) -> Option<SignedDuration> {
+    let (whole, rest) = text.split_once('.').filter(|_| !text.starts_with('-'))?;
+    let (fraction, unit) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit())?);
+    let unit = Some(unit.trim_start()).filter(|unit| unit.chars().all(char::is_alphabetic))?;
+    let hours = span(&format!("1{unit}"))?.as_hours().try_into().ok().filter(|hours| *hours > 1)?;
+    span(&format!("{whole}{unit}"))?.checked_add(span(&format!("0.{fraction}h"))?.checked_mul(hours)?)
 }
 
 /// Returns the fields of a JSON object in their original order, including any duplicates.

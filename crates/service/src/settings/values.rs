@@ -131,6 +131,11 @@ mod tests {
         assert_eq!(range("300 ms .. 1s"), Ok((Duration::from_millis(300), Duration::from_secs(1))));
         assert_eq!(["1h30m", "1h 30m", "0d1h29m59s1000ms"].map(duration), ["90m"; 3].map(duration));
         assert_eq!(["1.5h", "90 min", "1 hour 30 minutes"].map(duration), ["90m"; 3].map(duration));
+        assert_eq!(["1.5d", "1.5 days", " 1.50d "].map(duration), ["36h"; 3].map(duration));
+        assert_eq!(["0.5w", "1w 0.25d", "0.001d"].map(duration), ["84h", "174h", "86400ms"].map(duration));
+        for wrong in ["-0.5d", "1.5d ago", "1.5d2h", "1.d", "1.5.5d", "1,5d", "1.5", "1.5y", "0.00000001d"] {
+            assert!(duration(wrong).is_err(), "{wrong}");
+        }
         // The Python client sends this for its longest duration.
         assert_eq!(duration("9007199254740991ms"), Ok(Duration::from_millis((1 << 53) - 1)));
         let malformed = ["", "5", "ms", "-5s", "5s ago", "1h30", "30m1h", "1s1s", "1 2s", "1,500s"];
