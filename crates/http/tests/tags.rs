@@ -159,3 +159,46 @@ async fn the_description_offers_tags_where_a_route_carries_data() {
     assert!(offers("/v1/tasks/list/{path}", "get") && offers("/v1/topics/events/{path}", "get"));
     assert!(offers("/v1/transactions", "post") && !offers("/v1/tasks/counts/{path}", "get"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_plain_edit_is_rejected_only_if_it_would_change_a_type_that_it_cannot_show() {
+    let (World { http, cluster: _cluster, .. }, reader) = start().await;
+    let limit = json!({"seats": 1, "limit": {"$f64": "inf"}, "note": null});
+    let rows = [
+        (limit.clone(), json!({"seats": 2, "limit": null, "note": null}), 409),
+        (json!([1, {"a": {"$f32": "NaN"}}]), json!([{"a": null}]), 409),
+        (json!({"$some": null}), json!(null), 409),
+        (json!({"a": {"$bytes": "/wA="}}), json!({"a": [255, 0], "b": 1}), 409),
+        (json!({"$map": [[7, "a"]]}), json!({"7": "a", "8": "b"}), 409),
+        (limit.clone(), json!({"seats": null, "limit": 5, "note": null}), 200),
+        (limit, json!({"seats": 1}), 200),
+        (json!({"a": {"$f32": "0.5"}, "b": [1]}), json!({"a": 0.5, "b": [2]}), 200),
+        (json!({"$bytes": "/wA="}), json!("text"), 200),
+    ];
+    let routes = [
+        (ENTRY, ["map version", "map put"], json!({"path": "/m", "key": "k"})),
+        ("/v1/values/value/v?keep_ttl=true", ["value version", "value set"], json!({"path": "/v"})),
+    ];
+    for (stored, edited, status) in &rows {
+        for (uri, [condition, write], target) in &routes {
+            let store =
+                async || http.put(&format!("{uri}&tagged=true"), stored).await.ok()["version"].clone();
+            let version = store().await;
+            let reply = http.with("if-match", &version.to_string()).put(uri, edited).await;
+            assert_eq!(reply.status, *status, "{edited}: {reply:?}");
+            assert_eq!(reply.json.to_string().contains("tagged=true"), *status == 409);
+
+            let [mut required, mut written] = [target.clone(), target.clone()];
+            (required["op"], required["version"]) = (json!(condition), store().await);
+            (written["op"], written["value"]) = (json!(write), edited.clone());
+            let reply = http.post("/v1/transactions", json!({"if": [required], "then": [written]})).await;
+            assert_eq!(reply.status, *status, "{edited}: {reply:?}");
+
+            // A conflict takes precedence. A caller that sees tags, or didn't read, means what it writes.
+            assert_eq!(http.with("if-match", &version.to_string()).put(uri, edited).await.status, 412);
+            reader.with("if-match", &store().await.to_string()).put(uri, edited).await.ok();
+            store().await;
+            http.put(uri, edited).await.ok();
+        }
+    }
+}

@@ -15,6 +15,7 @@ use atomix::resource::encoding::Any;
 use atomix::resource::text::brief;
 use atomix::{Version, Versioned};
 
+use crate::json::edits::field_name;
 use crate::problem::{Code, Problem, Result};
 use crate::request::Condition;
 
@@ -253,14 +254,6 @@ fn shape(value: &Any) -> String {
         Any::F32(number) if !number.is_finite() => format!("{value:?}"),
         Any::F64(number) if !number.is_finite() => format!("{value:?}"),
         _ => type_name(value).into(),
-    }
-}
-
-/// Returns the name that a map key has in a JSON object.
-fn field_name(key: &Any) -> String {
-    match key {
-        Any::Text(text) => text.clone(),
-        key => key.to_string(),
     }
 }
 

@@ -10,17 +10,18 @@ mod values;
 
 use std::time::Duration;
 
-use atomix::{Consistency, Ttl, Version};
+use atomix::resource::encoding::Any;
+use atomix::{Consistency, Ttl, Version, Versioned};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use crate::gateway::Routes;
-use crate::json::milliseconds;
-use crate::problem::{Problem, Result};
-use crate::request::entity_tag;
+use crate::json::{Style, edits, milliseconds};
+use crate::problem::{Code, Problem, Result};
 use crate::request::json::Json;
+use crate::request::{Condition, entity_tag};
 
 pub(crate) fn routes() -> Routes {
     maps::routes()
@@ -52,6 +53,32 @@ fn consistency(freshness: Option<Freshness>) -> Consistency {
     match freshness.unwrap_or_default() {
         Freshness::Linearizable => Consistency::Linearizable,
         Freshness::Sequential => Consistency::Sequential,
+    }
+}
+
+/// Returns the value that a `PUT` writes instead of `edited`, if it has to be converted. Rejects an edit that
+/// would lose the stored types. `read` returns the stored value, and is only called if that is needed.
+async fn with_stored_types<F: Future<Output = Result<Option<Versioned<Any>>>>>(
+    edited: &Any,
+    keeps_types: Option<bool>,
+    condition: Condition,
+    read: impl FnOnce() -> F,
+) -> Result<Option<Any>> {
+    match condition {
+        _ if keeps_types == Some(true) => keep_types::replacing(read().await?, edited, condition).map(Some),
+        // A caller that asks for tags has seen the real types.
+        Condition::Version(expected) if !Style::current().is_response_tagged => {
+            let stored = match read().await {
+                // The caller can't have edited a value that the gateway can't show.
+                Err(problem) if problem.code == Code::Unreadable => None,
+                stored => stored?,
+            };
+            edits::check(stored.as_ref(), expected, edited).map(|()| None).map_err(|loss| {
+                let remedy = "read and write the value with `tagged=true`, or add `keep_types=true`";
+                Problem::new(Code::Refused, format!("nothing was written because {loss}: {remedy}"))
+            })
+        }
+        _ => Ok(None),
     }
 }
 

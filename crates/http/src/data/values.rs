@@ -11,7 +11,7 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 use utoipa_axum::routes;
 
-use super::{Lifetime, Read, Written, consistency, keep_types, time_to_live, written};
+use super::{Lifetime, Read, Written, consistency, time_to_live, with_stored_types, written};
 use crate::callers::Caller;
 use crate::events::{self, Content, Event, Resume};
 use crate::gateway::Routes;
@@ -96,7 +96,9 @@ async fn get_value(
     (status = 200, description = "The existing value was replaced",
         body = Written, headers(("ETag" = String))),
     (status = 201, description = "The value was created", body = Written, headers(("ETag" = String))),
-    (status = 409, description = "`keep_types` is set, and the new value has a different type"),
+    (status = 409, description = "`keep_types` is set and the new value has a different type, or an edit \
+        with `If-Match` needs `tagged=true` because plain JSON would change a stored infinity, byte string \
+        or map key"),
     (status = 412, description = "The `If-Match` or `If-None-Match` condition wasn't met"),
 ))]
 async fn set_value(
@@ -110,10 +112,8 @@ async fn set_value(
     let ttl = time_to_live(params.ttl_ms)?;
     let value = &value;
     let set = |variable: Variable| async move {
-        let converted = match params.keep_types {
-            Some(true) => Some(keep_types::replacing(variable.get_versioned().await?, value, condition)?),
-            _ => None,
-        };
+        let read = || async { Ok(variable.get_versioned().await?) };
+        let converted = with_stored_types(value, params.keep_types, condition, read).await?;
         let variable = ttl.map(|ttl| variable.with_ttl(ttl)).unwrap_or(variable);
         let variable = if params.keep_ttl == Some(true) { variable.keeping_ttl() } else { variable };
         write(fenced(variable, fence), Some(converted.as_ref().unwrap_or(value)), condition).await

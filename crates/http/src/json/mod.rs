@@ -7,6 +7,7 @@
 
 mod clients;
 mod data;
+pub(crate) mod edits;
 pub(crate) mod reads;
 mod shards;
 mod spelling;

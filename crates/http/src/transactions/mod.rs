@@ -9,11 +9,12 @@
 //! | `conditions`, `reads`, `effects` | The operations in each list, and their library calls |
 //! | `handles`, `compared` | Opening resources and comparing values |
 //! | `answer` | The results |
-//! | `warnings` | Finding parts that are valid but probably mistaken |
+//! | `warnings`, `edits` | Finding parts that are valid but probably mistaken |
 
 mod answer;
 mod compared;
 mod conditions;
+mod edits;
 mod effects;
 mod fields;
 mod handles;

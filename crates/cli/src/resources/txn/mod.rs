@@ -62,6 +62,13 @@ pub(super) async fn execute<'a>(atomix: &Atomix, plan: &'a Plan, timeout: Durati
             found.describe()
         ));
     }
+    if let Some((place, loss)) =
+        plan.lossy_edit(&handles).await.map_err(|(place, error)| blame(place, &error.into()))?
+    {
+        return Err(failure!(
+            "{place}: nothing was changed because {loss}: edit this value over HTTP with `tagged=true`"
+        ));
+    }
     let begin = Instant::now();
     loop {
         let error = match attempt(&handles, plan, |_, _| ()).await {

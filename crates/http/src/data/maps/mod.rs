@@ -15,7 +15,7 @@ use utoipa::IntoParams;
 use utoipa_axum::routes;
 
 use self::spelling::{absent, reject_lookalike, with_hint};
-use super::{Freshness, Lifetime, Written, consistency, keep_types, time_to_live, written};
+use super::{Freshness, Lifetime, Written, consistency, time_to_live, with_stored_types, written};
 use crate::callers::Caller;
 use crate::gateway::Routes;
 use crate::problem::{Problem, Result};
@@ -127,8 +127,9 @@ async fn get_entry(
     (status = 200, description = "The existing value was replaced",
         body = Written, headers(("ETag" = String))),
     (status = 201, description = "The key was added", body = Written, headers(("ETag" = String))),
-    (status = 409, description = "Either the key exists only as a JSON key and `json_key` wasn't set, or \
-        `keep_types` is set and the new value has a different type"),
+    (status = 409, description = "The key exists only as a JSON key and `json_key` wasn't set, \
+        `keep_types` is set and the new value has a different type, or an edit with `If-Match` needs \
+        `tagged=true` because plain JSON would change a stored infinity, byte string or map key"),
     (status = 412, description = "The `If-Match` or `If-None-Match` condition wasn't met"),
 ))]
 async fn put_entry(
@@ -146,10 +147,8 @@ async fn put_entry(
         if params.json_key.is_none() {
             reject_lookalike(&map, path, key).await?;
         }
-        let converted = match params.keep_types {
-            Some(true) => Some(keep_types::replacing(map.get_versioned(key).await?, value, condition)?),
-            _ => None,
-        };
+        let read = || async { Ok(map.get_versioned(key).await?) };
+        let converted = with_stored_types(value, params.keep_types, condition, read).await?;
         let map = ttl.map(|ttl| map.with_ttl(ttl)).unwrap_or(map);
         let map = if params.keep_ttl == Some(true) { map.keeping_ttl() } else { map };
         write(fenced(map, fence), key, Some(converted.as_ref().unwrap_or(value)), condition).await

@@ -76,8 +76,8 @@ struct Run<'a> {
         headers(("Atomix-Read-Version" = u64, description = "For a transaction without `then` operations, \
             the version of the state that it read. That state includes all writes with this version or a \
             lower one, and no others"))),
-    (status = 409, description = "An operation was rejected, or the lock or leadership in `Atomix-Fence` \
-        is no longer held"),
+    (status = 409, description = "An operation was rejected, the lock or leadership in `Atomix-Fence` is \
+        no longer held, or a write with a version condition needs `tagged=true` to keep the stored types"),
     (status = 412, description = "A condition wasn't met, or the task in `tasks done` is no longer held. \
         `unmet` identifies the part of the transaction that failed, such as `if[0]`"),
 ))]
@@ -159,6 +159,7 @@ impl<'a> Run<'a> {
                 return Err(blame(place, client.explain(&place.path, Problem::from(error).of_read())));
             }
         };
+        self.check_edits(client, &handles).await?;
         loop {
             let error = match attempt(&handles, self.plan, |txn, reads| self.complete(txn, reads)).await {
                 Ok(report) => return Ok(Outcome::Done(report)),
@@ -191,6 +192,22 @@ impl<'a> Run<'a> {
             };
             return Err(blame(place, problem));
         }
+    }
+
+    /// Rejects an edit that would lose a value's types. A caller that asks for tags has seen those types.
+    async fn check_edits(&self, client: &Client, handles: &Handles) -> Result<()> {
+        if crate::json::Style::current().is_response_tagged {
+            return Ok(());
+        }
+        let (place, problem) = match self.plan.lossy_edit(handles).await {
+            Ok(None) => return Ok(()),
+            Ok(Some((place, loss))) => {
+                let detail = format!("nothing was changed because {loss}: read and write with `tagged=true`");
+                (place, Problem::new(Code::Refused, detail))
+            }
+            Err((place, error)) => (place, client.explain(&place.path, Problem::from(error).of_read())),
+        };
+        Err(blame(place, problem))
     }
 
     /// Adds the request's idempotency key and fencing token to the transaction.
