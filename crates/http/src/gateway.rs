@@ -24,6 +24,7 @@ pub(crate) struct Shared {
     pub(crate) reception: Reception,
     pub(crate) limits: Limits,
     pub(crate) hosts: Hosts,
+    pub(crate) is_insecure: bool,
     pub(crate) callers: Callers,
     pub(crate) sessions: holding::Sessions,
     pub(crate) events: Arc<Budget>,
@@ -53,6 +54,7 @@ impl Gateway {
             reception: cluster.into(),
             limits: Limits::default(),
             hosts: Hosts::default(),
+            is_insecure: false,
             #[cfg(unix)]
             controls: None,
         }
@@ -108,6 +110,7 @@ pub struct GatewayBuilder {
     reception: Reception,
     limits: Limits,
     hosts: Hosts,
+    is_insecure: bool,
     #[cfg(unix)]
     controls: Option<crate::Controls>,
 }
@@ -120,6 +123,22 @@ impl GatewayBuilder {
     /// name at the gateway's address in order to use the API from a visitor's browser.
     pub fn host(mut self, name: &str) -> Self {
         self.hosts.add(name);
+        self
+    }
+
+    /// Accepts callers without credentials from any address, even though the cluster has no TLS. By default,
+    /// such a caller must connect from loopback, and not through a proxy.
+    ///
+    /// **Any process that can reach the router can then do everything that an anonymous client can,** so you
+    /// must put the router behind your own authentication.
+    ///
+    /// ```
+    /// # fn example(atomix: &atomix::Atomix) {
+    /// let router = atomix_http::Gateway::builder(atomix).insecure().build().router();
+    /// # }
+    /// ```
+    pub fn insecure(mut self) -> Self {
+        self.is_insecure = true;
         self
     }
 
@@ -142,10 +161,11 @@ impl GatewayBuilder {
     /// Builds the gateway. The gateway doesn't connect to the cluster until it receives its first request.
     #[must_use]
     pub fn build(self) -> Gateway {
-        let GatewayBuilder { reception, limits, hosts, .. } = self;
+        let GatewayBuilder { reception, limits, hosts, is_insecure, .. } = self;
         let shared = Shared {
             reception,
             hosts,
+            is_insecure,
             callers: Callers::new(&limits),
             sessions: holding::Sessions::new(),
             events: Arc::new(Budget::new(&limits)),

@@ -3,6 +3,8 @@
 //! `atomix serve --http` and `atomix dev` serve this router. You can also nest it in your own service:
 //!
 //! ```no_run
+//! use std::net::SocketAddr;
+//!
 //! use atomix::Atomix;
 //! use atomix_http::Gateway;
 //!
@@ -10,6 +12,7 @@
 //! let atomix = Atomix::connect("127.0.0.1:8701").await?;
 //! let gateway = Gateway::builder(&atomix).host("shop.example.org").build();
 //! let service = axum::Router::new().nest_service("/atomix", gateway.router());
+//! let service = service.into_make_service_with_connect_info::<SocketAddr>();
 //! axum::serve(tokio::net::TcpListener::bind("127.0.0.1:8080").await?, service).await?;
 //! # Ok(())
 //! # }
@@ -23,8 +26,10 @@
 //! two sessions per gateway, plus those that the caller opens and up to eight per gateway for its busy
 //! addresses.
 //!
-//! A cluster without TLS accepts callers that have no credentials, and the router can't tell which addresses
-//! your web server listens on. With such a cluster, you must put the router behind your own authentication.
+//! If the cluster has no TLS, the router accepts a caller without credentials only if it connects from
+//! loopback, and its request has no header such as `X-Forwarded-For`. The router learns the caller's address
+//! from axum's `ConnectInfo`, as in the example, or from a [`Peer`]. If your service authenticates callers
+//! itself, call [`GatewayBuilder::insecure`].
 //!
 //! `GET /v1/openapi.json` describes all routes. For an introduction to the API, see `docs/guide/http.md`.
 

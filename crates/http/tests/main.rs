@@ -5,6 +5,7 @@ mod dashboard;
 mod data;
 mod deadlines;
 mod events;
+mod exposure;
 mod holding;
 #[cfg(feature = "http2")]
 mod http2;

@@ -11,7 +11,7 @@ pub(crate) async fn controlled(servers: usize) -> (Atomix, Controls, Http) {
     let cluster = Cluster::dev(servers).await.unwrap();
     let atomix = cluster.client().await.unwrap();
     let controls = Controls::new(cluster);
-    let http = serve(Gateway::builder(&atomix).controls(controls.clone()).build().router()).await;
+    let http = serve(Gateway::builder(&atomix).insecure().controls(controls.clone()).build().router()).await;
     (atomix, controls, http)
 }
 
@@ -93,7 +93,8 @@ async fn a_server_that_has_stopped_by_itself_is_not_called_running() {
     });
     let cluster = restarting.await.unwrap();
     let atomix = cluster.client().await.unwrap();
-    let http = serve(Gateway::builder(&atomix).controls(Controls::new(cluster)).build().router()).await;
+    let http =
+        serve(Gateway::builder(&atomix).insecure().controls(Controls::new(cluster)).build().router()).await;
     assert_eq!(http.get("/v1/dev/servers").await.ok()["servers"][2]["condition"], "killed");
     assert_eq!(http.put(&change(server, "running"), "").await.ok()["servers"][2]["condition"], "running");
     status_when(&http, is_whole).await;

@@ -56,7 +56,7 @@ async fn callers_share_a_limit_with_rust_clients() {
 #[tokio::test(start_paused = true)]
 async fn a_retry_at_another_gateway_is_charged_once_and_rejections_stay_out_of_the_log() {
     let World { atomix, http, cluster: _cluster, .. } = start().await;
-    let other = Http::in_memory(Gateway::builder(&atomix).build().router());
+    let other = Http::in_memory(Gateway::builder(&atomix).insecure().build().router());
     let keyed = |http: &Http, key: &str| http.with("idempotency-key", key);
     assert!(is_permitted(&keyed(&http, "first"), "&cost=2").await);
     assert!(!is_permitted(&other, "").await);
@@ -87,7 +87,7 @@ async fn a_wait_ends_with_its_turn_its_connection_or_its_gateway() {
         reply = http.post(&waiting, "") => panic!("{reply:?}"),
         () = sleep_ms(1_000) => {}
     }
-    let gateway = Gateway::builder(&atomix).build();
+    let gateway = Gateway::builder(&atomix).insecure().build();
     let other = Http::in_memory(gateway.router());
     let (reply, ()) = tokio::join!(other.post(&waiting, ""), async {
         sleep_ms(1_000).await;

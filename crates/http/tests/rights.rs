@@ -28,7 +28,7 @@ impl Ruled {
         let builder = world.cluster.client_builder().token(manager_token.clone());
         let manager = builder.connect(world.cluster.addresses()).await.unwrap();
         manager.permissions().await.unwrap().add("manager", &[Right::Manage], "/").await.unwrap();
-        let router = Gateway::builder(&manager).build().router();
+        let router = Gateway::builder(&manager).insecure().build().router();
         Ruled { world, manager, manager_token, http: serve(router.clone()).await, router }
     }
 
@@ -157,7 +157,7 @@ async fn a_token_inside_the_programs_transport_is_not_lent() {
     let transport = atomix::Credentials::new().token(ruled.manager_token.clone()).transport().unwrap();
     let atomix =
         Atomix::builder().transport(transport).connect(ruled.world.cluster.addresses()).await.unwrap();
-    let http = serve(Gateway::builder(&atomix).build().router()).await;
+    let http = serve(Gateway::builder(&atomix).insecure().build().router()).await;
     assert_eq!(http.put("/v1/values/value/v", 1).await.problem(), (401, "unauthenticated"));
 }
 
@@ -231,7 +231,11 @@ async fn a_reserve_member_lets_a_caller_in_only_if_the_voters_do() {
     reserve.statuses().wait_for(|status| status.members.len() == 2).await.unwrap();
     let status = async || {
         let reception = Reception::new(cluster.client_builder(), ["reserve:1"]).unwrap();
-        serve(Gateway::builder(reception).build().router()).await.get("/v1/cluster/status").await.status
+        serve(Gateway::builder(reception).insecure().build().router())
+            .await
+            .get("/v1/cluster/status")
+            .await
+            .status
     };
     assert_eq!(status().await, 200);
     add_rules(&cluster.client().await.unwrap()).await;

@@ -42,7 +42,7 @@ async fn the_status_tells_every_caller_the_name_of_the_cluster() {
     let World { atomix, http, cluster, .. } = named("shop-production").await;
     let expecting = cluster.client_builder().cluster_name("shop-production");
     let expecting = expecting.connect(cluster.addresses()).await.unwrap();
-    let expecting = serve(Gateway::builder(&expecting).build().router()).await;
+    let expecting = serve(Gateway::builder(&expecting).insecure().build().router()).await;
     let [_, reader] = add_rules(&atomix).await;
     for gateway in [http, expecting] {
         assert_eq!(

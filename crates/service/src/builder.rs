@@ -175,7 +175,9 @@ fn gateway(replica: &Replica, args: &Flags) -> Gateway {
     let max = ConnectionLimits::default().usable_connections() / 2;
     let mut limits = Limits::default();
     limits.callers = limits.callers.min(max);
-    let builder = Gateway::builder(&replica.atomix()).limits(limits);
+    // `start_http` has checked the listener's address, so only a proxy that the operator put on this machine
+    // can bring in other callers.
+    let builder = Gateway::builder(&replica.atomix()).limits(limits).insecure();
     let hosts = [&args.http, &args.listen, &args.advertise].into_iter().flatten().chain(&args.http_host);
     hosts.map(String::as_str).fold(builder, GatewayBuilder::host).build()
 }

@@ -101,7 +101,7 @@ fn serve_http(
     };
     warn_of_exposure(&listener, "the HTTP API")?;
     let hosts = args.http.iter().chain(&args.http_host).map(String::as_str);
-    let gateway = hosts.fold(gateway, GatewayBuilder::host).build();
+    let gateway = hosts.fold(gateway, GatewayBuilder::host).insecure().build();
     let http = Http::start(listener, None, health)?;
     http.open(gateway.clone(), gateway.router());
     // Print this to standard error, because scripts expect exactly one line on standard output.

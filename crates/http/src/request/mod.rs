@@ -2,6 +2,7 @@
 
 mod body_budget;
 mod conditions;
+pub(crate) mod exposure;
 pub(crate) mod idempotency;
 pub(crate) mod json;
 pub(crate) mod long_requests;
@@ -41,7 +42,8 @@ use crate::problem::{Code, Problem, Result};
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Peer {
-    /// The caller's address, which is shown to operators along with the caller's sessions.
+    /// The caller's address, which is shown to operators along with the caller's sessions. If the cluster has
+    /// no TLS, a caller without credentials needs a loopback address.
     pub address: Option<SocketAddr>,
     /// Whether the connection uses TLS, in which case the caller has already verified the host name.
     pub is_https: bool,
@@ -95,6 +97,9 @@ async fn with_caller(shared: Arc<Shared>, mut request: Request) -> Result<Reques
     let mut peer = request.extensions().get::<Peer>().cloned().unwrap_or_default();
     peer.address = peer.address.or_else(|| Some(request.extensions().get::<ConnectInfo<SocketAddr>>()?.0));
     let guest = guest(&request, &peer)?;
+    if matches!(guest, Guest::Anonymous) {
+        exposure::check(&shared, &request, peer.address)?;
+    }
     // Event streams always use the caller's shared client. Each client buffers its own events, so a stream
     // that resumed through a different client would have a gap.
     let source = peer

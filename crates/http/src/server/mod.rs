@@ -42,11 +42,11 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 pub use atomix::tls::Https;
-use axum::Router;
 use axum::extract::Request;
 use axum::http::HeaderMap;
 use axum::middleware::from_fn_with_state;
 use axum::response::Response;
+use axum::{Extension, Router};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 
@@ -56,6 +56,7 @@ pub use self::limits::ConnectionLimits;
 use self::meters::{Limit, Meters};
 use crate::problem::{Code, Problem};
 use crate::request::RefusalForm;
+use crate::request::exposure::Insecure;
 use crate::request::long_requests::LongRequests;
 use crate::{Gateway, request};
 
@@ -212,7 +213,8 @@ impl ServerBuilder {
     }
 
     /// Allows the server to serve the [gateway](Self::gateway) of a cluster without TLS on a non-loopback
-    /// address. By default, it refuses to start.
+    /// address. By default, it refuses to start. This also has the effect of
+    /// [`GatewayBuilder::insecure`](crate::GatewayBuilder::insecure).
     ///
     /// **Any process that can reach the listener can then do everything that an anonymous client can.**
     pub fn insecure(mut self) -> Self {
@@ -256,9 +258,11 @@ impl ServerBuilder {
     /// # Panics
     /// Panics if called outside a tokio runtime that has I/O and timers enabled.
     pub fn start(self, router: Router) -> io::Result<Server> {
-        if let Some(gateway) = self.gateway.as_ref().filter(|_| !self.is_insecure) {
+        if let Some(gateway) = self.gateway.as_ref().filter(|it| !self.is_insecure && !it.shared.is_insecure)
+        {
             gateway.shared.reception.check_exposure(self.listener.local_addr()?)?;
         }
+        let router = if self.is_insecure { router.layer(Extension(Insecure)) } else { router };
         let ServerBuilder { listener, https, has_http2, gateway, limits, probes, refusal, name, .. } = self;
         let https = match (https, gateway.as_ref().and_then(|gateway| gateway.shared.reception.tls())) {
             (None, Some(tls)) => Some(Https::new(tls).map_err(io::Error::other)?),

@@ -136,7 +136,7 @@ fn a_session_gives_up_on_a_gateway_that_cannot_connect() {
         };
         let request = prepare(&in_session(&world.http), request).await;
         let before = participants(&world).await;
-        let other = Http::in_memory(Gateway::builder(&world.atomix).build().router());
+        let other = Http::in_memory(Gateway::builder(&world.atomix).insecure().build().router());
         other.get("/v1/cluster/status").await.ok();
         Frozen.start(&mut world).await;
         let (reply, elapsed_ms) = timed(send(&in_session(&other), &request)).await;

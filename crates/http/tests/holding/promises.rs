@@ -63,7 +63,7 @@ async fn l25_a_grant_outlasts_all_that_the_caller_has_not_asked_for() {
 async fn l25_a_grant_outlasts_the_runtime_of_its_gateway() {
     let World { atomix, cluster: _cluster, .. } = World::new(1).await;
     let case = async |path: &'static str| {
-        let gateway = Gateway::builder(&atomix).build();
+        let gateway = Gateway::builder(&atomix).insecure().build();
         let sent = Instant::now();
         // The cluster's clock stands still while this blocking task runs.
         let (grant, _kept) = spawn_blocking(move || {
@@ -86,7 +86,7 @@ async fn l25_a_grant_outlasts_the_runtime_of_its_gateway() {
 #[tokio::test(start_paused = true)]
 async fn l25_a_grant_outlasts_a_gateway_that_is_stopped_and_dropped() {
     let World { atomix, cluster: _cluster, .. } = World::new(1).await;
-    let gateway = Gateway::builder(&atomix).build();
+    let gateway = Gateway::builder(&atomix).insecure().build();
     let call = async |request: axum::http::request::Builder, body: Value| {
         let service = TowerToHyperService::new(gateway.router());
         let response = service.call(request.body(Body::from(body.to_string())).unwrap()).await.unwrap();

@@ -28,7 +28,7 @@ fn rows() -> impl Iterator<Item = Row> {
 /// Starts a cluster, and returns two handlers that use one session through different gateways.
 async fn handlers(keys: [Option<&str>; 2]) -> (World, [Http; 2]) {
     let world = World::in_memory(Cluster::dev(1), |_| ()).await;
-    let other = Http::in_memory(Gateway::builder(&world.atomix).build().router());
+    let other = Http::in_memory(Gateway::builder(&world.atomix).insecure().build().router());
     let opened = world.http.post("/v1/sessions", json!({"ttl_ms": LONG})).await.ok();
     let handlers = [(&world.http, keys[0]), (&other, keys[1])].map(|(http, key)| {
         let http = http.with("atomix-session", opened["session"].as_str().unwrap());

@@ -45,7 +45,7 @@ impl World {
         settings: impl FnOnce(GatewayBuilder) -> GatewayBuilder,
     ) -> Self {
         let (cluster, atomix) = start(cluster).await;
-        let gateway = settings(Gateway::builder(&atomix)).build();
+        let gateway = settings(Gateway::builder(&atomix).insecure()).build();
         let http = serve(gateway.router()).await;
         World { cluster, atomix, gateway, http }
     }
@@ -60,7 +60,7 @@ impl World {
 
     /// Starts another gateway, as another server would have it.
     pub(crate) async fn other_gateway(&self) -> Http {
-        serve(Gateway::builder(&self.atomix).build().router()).await
+        serve(Gateway::builder(&self.atomix).insecure().build().router()).await
     }
 }
 

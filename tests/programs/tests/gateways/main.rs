@@ -105,7 +105,7 @@ fn deploy(world: &mut World) {
 
 async fn serve(process: &Process, reception: Reception) -> Result {
     let listener = process.bind(&format!("{}:80", process.name()))?;
-    Ok(axum::serve(listener, Gateway::builder(reception).build().router()).await?)
+    Ok(axum::serve(listener, Gateway::builder(reception).insecure().build().router()).await?)
 }
 
 /// Checks that each transaction has counted as its caller was told, and that no task has ended twice.
