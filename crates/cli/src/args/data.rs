@@ -94,7 +94,8 @@ the key doesn't exist.")]
     Get {
         #[command(flatten)]
         key: KeyAt,
-        /// Print a string or binary value exactly as it is stored, without a trailing newline
+        /// Print a string or binary value exactly as it is stored, without a trailing newline. On a terminal,
+        /// control characters are still escaped
         #[arg(long, conflicts_with_all = ["json", "output"])]
         raw: bool,
     },

@@ -18,7 +18,7 @@ use atomix::{
 };
 use atomix_service::ServiceError;
 
-use crate::output::text;
+use crate::output::{terminal, text};
 
 /// The exit codes that all `atomix` commands use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,7 +100,7 @@ pub(crate) fn print_report(is_json: bool, json: serde_json::Value, text: String)
     print(text::listed_value(report.trim_end()));
 }
 
-/// Writes raw bytes to standard output, and handles errors like [`say`].
+/// Writes bytes to standard output, and handles errors like [`say`].
 pub(crate) fn write(bytes: &[u8]) {
     match try_write(bytes) {
         Ok(true) => {}
@@ -109,9 +109,9 @@ pub(crate) fn write(bytes: &[u8]) {
     }
 }
 
-/// Writes bytes to standard output. Returns `false` if the reader closed the pipe.
+/// Writes bytes to standard output, escaped for a terminal. Returns `false` if the reader closed the pipe.
 pub(crate) fn try_write(bytes: &[u8]) -> Result<bool> {
-    match io::stdout().write_all(bytes).and_then(|()| io::stdout().flush()) {
+    match io::stdout().write_all(&terminal::for_stdout(bytes)).and_then(|()| io::stdout().flush()) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
         // Commands print their result after making a change, so the change may already have happened.

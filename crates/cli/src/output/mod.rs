@@ -6,5 +6,6 @@ pub(crate) mod durations;
 pub(crate) mod sizes;
 pub(crate) mod stderr;
 pub mod table;
+pub(crate) mod terminal;
 pub(crate) mod text;
 pub(crate) mod warnings;

@@ -5,7 +5,7 @@
 //! while the queue is full.
 
 use std::collections::VecDeque;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -14,6 +14,8 @@ use std::{fmt, mem, panic, thread};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{SigSet, Signal};
 use rustix::io::Errno;
+
+use super::terminal::escape_invisible;
 
 /// The capacity of the queue, in bytes.
 const QUEUE_BYTES: usize = 4 << 20;
@@ -81,6 +83,9 @@ pub(crate) fn line(words: impl fmt::Display) {
 }
 
 fn queue(text: &[u8]) {
+    // Messages and log lines have their control characters escaped already, except for the log's own colors.
+    let escaped = io::stderr().is_terminal().then(|| escape_invisible(&String::from_utf8_lossy(text)));
+    let text = escaped.as_ref().map_or(text, String::as_bytes);
     let mut queue = Queue::lock();
     if !queue.has_thread {
         queue.has_thread = thread::Builder::new().name("atomix-stderr".into()).spawn(write_queued).is_ok();

@@ -6,6 +6,8 @@ use atomix::resource::text::{escape_controls, shortened};
 use clap::error::ErrorKind;
 use std::fmt::Display;
 
+use super::terminal::{self, escape_invisible};
+
 /// How many characters to keep from the start of a long message.
 const MESSAGE_HEAD: usize = 1_500;
 /// How many characters to keep from the end of a long message, which is where the advice is.
@@ -21,7 +23,7 @@ pub(crate) fn excerpt(text: &str) -> String {
 
 /// Formats a message as a single line, shortening it if necessary and escaping control characters.
 pub(crate) fn message(words: impl Display) -> String {
-    shortened(words, MESSAGE_HEAD, MESSAGE_TAIL)
+    escape_invisible(&shortened(words, MESSAGE_HEAD, MESSAGE_TAIL))
 }
 
 /// Returns whether clap's message is safe to print as it is. Clap quotes an invalid argument in full, even if
@@ -29,16 +31,18 @@ pub(crate) fn message(words: impl Display) -> String {
 pub(crate) fn is_plain(error: &clap::Error) -> bool {
     let text = error.to_string();
     let is_help = !error.use_stderr() || error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
-    is_help || text.len() <= MESSAGE_HEAD && listed_value(&text) == text
+    is_help || text.len() <= MESSAGE_HEAD && escape_invisible(&listed_value(&text)) == text
 }
 
 /// Escapes the control characters in a path, key or name, so that it can't break a line or column or control
 /// the terminal. Single-line JSON remains valid after escaping.
 pub(crate) fn name(text: &str) -> String {
-    escape_controls(text, &[])
+    let escaped = escape_controls(text, &[]);
+    // Writing to the terminal would escape these too, but a table has to know the final width.
+    if terminal::is_stdout() { escape_invisible(&escaped) } else { escaped }
 }
 
-/// Like [`name`], but preserves newlines.
+/// Escapes all control characters except newlines.
 pub(crate) fn listed_value(text: &str) -> String {
     escape_controls(text, &['\n'])
 }

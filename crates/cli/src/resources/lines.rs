@@ -1,6 +1,7 @@
 //! Prints a long listing in constant memory, without a system call for each line.
 
 use crate::exit::{Result, try_write};
+use crate::output::terminal;
 use crate::output::text::{listed_value, name};
 
 /// The amount of text that is collected for one write.
@@ -21,6 +22,12 @@ pub(crate) async fn print(mut next: impl AsyncFnMut() -> Result<Option<String>>)
 /// Formats a key and its value as one line of a listing.
 pub(crate) fn pair(key: &str, value: &str, json: bool) -> String {
     let key = name(key);
-    let value = listed_value(value);
+    // On a terminal, a newline in a value could pass for the start of another entry.
+    let value = if terminal::is_stdout() { name(value) } else { listed_value(value) };
     if json { format!(r#"{{"key":{key},"value":{value}}}"#) } else { format!("{key}\t{value}") }
+}
+
+/// Formats one of several values that are printed on separate lines. Only a terminal gets it escaped.
+pub(crate) fn value(text: String) -> String {
+    if terminal::is_stdout() { name(&text) } else { text }
 }

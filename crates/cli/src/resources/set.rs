@@ -5,10 +5,10 @@ use atomix::resource::encoding::Any;
 use atomix_http::json::Lookalike;
 
 use crate::args::{KeyAt, MultiMap, ResourceQuery, Set, SetValue};
-use crate::exit::{Result, ensure};
+use crate::exit::{Result, ensure, print};
 use crate::output::text::{change_line, name, shown};
 use crate::resources::hints::{may_be_mistyped, warn_of_lookalike, with_lookalike};
-use crate::resources::values::{print_values, reject_lookalike, typed};
+use crate::resources::values::{reject_lookalike, typed};
 use crate::resources::{lines, map};
 
 type AnySet = DistributedSet<Any>;
@@ -121,7 +121,9 @@ async fn values(
     let key = typed(key, *json)?;
     let prints_json = *json || output.is_json();
     let run = async |map: AnyMultiMap| {
-        let is_any = print_values(&operation(&map, &key).await?, prints_json);
+        let values = operation(&map, &key).await?;
+        values.iter().for_each(|value| print(lines::value(shown(value, prints_json))));
+        let is_any = !values.is_empty();
         Ok((is_any, if is_any { None } else { Lookalike::in_multimap(&map, &key, value).await }))
     };
     let (is_any, other) = at.find(run).await?;

@@ -1,6 +1,8 @@
 //! Tests how commands print control characters and report very long input.
 
-use crate::support::run::run;
+use std::path::Path;
+
+use crate::support::run::{ended, executable, program, run};
 use crate::support::servers::cluster;
 
 /// A line break, a tab, an escape code, DEL and a C1 code.
@@ -29,6 +31,44 @@ async fn lists_and_errors_escape_control_characters_and_get_does_not() {
     let wrong_kind = atomix(&["set", "add", &path, "v"]).await;
     wrong_kind.check(1, &[ESCAPED]);
     assert_eq!(wrong_kind.err.lines().count(), 1, "{wrong_kind:?}");
+    cluster.stop().await.expect("stopped");
+}
+
+#[tokio::test]
+#[ignore = "needs script"]
+async fn a_terminal_gets_stored_text_escaped_and_a_pipe_gets_it_exactly() {
+    let (cluster, all) = cluster(1).await;
+    let atomix = async |arguments: &[&str]| run(&[arguments, &["--cluster", &all]].concat()).await;
+    let at_a_terminal = async |line: &str| {
+        let line = format!("'{}' {line} --cluster {all}", executable().display());
+        let mut script = program(Path::new("script"), &["--quiet", "--command", &line, "/dev/null"]);
+        let child = script.env("SHELL", "/bin/sh").spawn().expect("script starts");
+        ended(child).await.out.replace("\r\n", "\n")
+    };
+    // The emoji contains a joiner.
+    let stored = format!("{ODD}\r\u{202e}é👩\u{200d}💻");
+    let one_line = format!("{ESCAPED}\\r\\u202eé👩\u{200d}💻");
+    let whole = one_line.replace(r"\n", "\n").replace(r"\t", "\t");
+    for write in ["map put /m k", "multimap put /mm k", "value set /v", "queue push /q", "tasks submit /t"] {
+        atomix(&Vec::from_iter(write.split(' ').chain([&*stored]))).await.check(0, &[]);
+    }
+    for (read, expected) in [
+        ("map list /m", format!("k\t{one_line}\n")),
+        ("multimap list /mm", format!("k\t{one_line}\n")),
+        ("multimap get /mm k", format!("{one_line}\n")),
+        ("map get /m k", format!("{whole}\n")),
+        ("map get /m k --raw", whole.clone()),
+        ("map get /m k -o json", format!("\"{}\"\n", one_line.replace(r"\r", r"\u000d"))),
+        ("value get /v", format!("{whole}\n")),
+        ("queue peek /q", format!("{whole}\n")),
+    ] {
+        assert_eq!(at_a_terminal(read).await, expected, "{read}");
+    }
+    assert!(at_a_terminal("tasks list /t").await.contains(&one_line));
+    for read in ["map get /m k", "multimap get /mm k", "value get /v"] {
+        assert_eq!(atomix(&Vec::from_iter(read.split(' '))).await.out, format!("{stored}\n"), "{read}");
+    }
+    assert!(atomix(&["map", "list", "/m"]).await.out.contains('\u{202e}'));
     cluster.stop().await.expect("stopped");
 }
 
