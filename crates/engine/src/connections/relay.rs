@@ -56,6 +56,8 @@ pub(crate) struct Relays {
     verdicts: Verdicts,
     /// The number of requests so far, which a reserve member uses to rotate through the voters.
     requests: u64,
+    /// The same for checks. With one counter, a client's checks could make all its requests pick one voter.
+    checks: u64,
 }
 
 impl Relays {
@@ -131,8 +133,8 @@ impl Relays {
 
     /// Asks a voter to check a client's handshake. Returns `false` if there is no voter to ask.
     pub(super) fn ask_voter(&mut self, node: &mut Node, id: LinkId, hello: &Hello) -> bool {
-        self.requests += 1;
-        let Ok(server) = choose(node, &Destination::Leader, self.requests) else { return false };
+        self.checks += 1;
+        let Ok(server) = choose(node, &Destination::Leader, self.checks) else { return false };
         node.links
             .set_stage(id, LinkStage::Relay(RelayStage::Waiting { server, as_leader: false, call: None }));
         self.unchecked.insert(id, hello.clone());
