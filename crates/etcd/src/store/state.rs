@@ -155,6 +155,7 @@ impl Resource for Store {
         restored_at: Some(Self::restored_at),
         // A lease may protect a lock whose holder kept renewing it after the backup.
         before_time_skip: Some(|store, cx, by| store.opened = cx.time().plus(by)),
+        has_large_commands: true,
         read_in_pieces: Hooks::IN_PIECES,
         ..Hooks::NONE
     };
