@@ -169,7 +169,8 @@ async fn a_plain_edit_is_rejected_only_if_it_would_change_a_type_that_it_cannot_
         (json!([1, {"a": {"$f32": "NaN"}}]), json!([{"a": null}]), 409),
         (json!({"$some": null}), json!(null), 409),
         (json!({"a": {"$bytes": "/wA="}}), json!({"a": [255, 0], "b": 1}), 409),
-        (json!({"$map": [[7, "a"]]}), json!({"7": "a", "8": "b"}), 409),
+        (json!({"$map": [[7, "a"]]}), json!({"7": "a", "8": "b"}), 200),
+        (json!({"$map": [[[7, 8], "a"]]}), json!({"[7,8]": "b"}), 409),
         (limit.clone(), json!({"seats": null, "limit": 5, "note": null}), 200),
         (limit, json!({"seats": 1}), 200),
         (json!({"a": {"$f32": "0.5"}, "b": [1]}), json!({"a": 0.5, "b": [2]}), 200),
@@ -199,6 +200,13 @@ async fn a_plain_edit_is_rejected_only_if_it_would_change_a_type_that_it_cannot_
             reader.with("if-match", &store().await.to_string()).put(uri, edited).await.ok();
             store().await;
             http.put(uri, edited).await.ok();
+            http.with("if-match", &store().await.to_string())
+                .put(&format!("{uri}&keep_types=false"), edited)
+                .await
+                .ok();
         }
     }
+    // This caller sees tags, but sends them back without saying so.
+    let version = http.put(&format!("{ENTRY}&tagged=true"), &rows[0].0).await.ok()["version"].to_string();
+    assert_eq!(reader.with("if-match", &version).put(ENTRY, &rows[0].0).await.status, 409);
 }

@@ -293,7 +293,7 @@ pub(crate) enum Long {
     Watch {
         #[command(flatten)]
         at: At,
-        /// Print JSON, in which an ID is a number, or a string if it is 2^53 or more
+        /// Print JSON. The output is the same as without this flag: one number per line
         #[arg(long)]
         json: bool,
     },
@@ -324,7 +324,7 @@ pub(crate) enum Ids {
         /// Put every ID in quotes, so that small and large IDs have the same JSON type
         #[arg(long)]
         quoted: bool,
-        /// Print JSON. The output is the same as without this flag: one number per line
+        /// Print JSON, in which an ID is a number, or a string if it is 2^53 or more
         #[arg(long)]
         json: bool,
     },

@@ -69,7 +69,10 @@ impl Verdicts {
     pub(super) fn on_response(&mut self, node: &mut Node, call: LinkId, client: LinkId, bytes: &Bytes) {
         let Some(link) = node.links.link_mut(client) else { return node.close(call) };
         let is_for_token = link.voter_check != VoterCheck::Pending;
-        let is_admitted = match Frame::decode(bytes) {
+        let frame = Frame::decode(bytes);
+        // The voter's rules may be out of date, so its refusal must not replace an earlier verdict.
+        let is_doubtful = matches!(frame, Ok(Frame::Refusal(_)));
+        let is_admitted = match frame {
             Ok(Frame::Hello(_)) => true,
             Ok(Frame::Refusal(_) | Frame::Response(ClientResponse::Denied(_))) if is_for_token => false,
             Ok(Frame::Refusal(refusal)) if refusal.detail.contains(Denial::UNCONFIRMED) => false,
@@ -83,7 +86,7 @@ impl Verdicts {
             // The voter doesn't reveal the client's name. Use the host as a placeholder, which no ACL rule
             // can match.
             *name = Some(link.origin.host.clone());
-        } else {
+        } else if !is_doubtful || !self.0.contains_key(access::name_at(node, client)) {
             self.remember(access::name_at(node, client), is_admitted);
         }
         if is_admitted {

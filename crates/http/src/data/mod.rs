@@ -66,8 +66,7 @@ async fn with_stored_types<F: Future<Output = Result<Option<Versioned<Any>>>>>(
 ) -> Result<Option<Any>> {
     match condition {
         _ if keeps_types == Some(true) => keep_types::replacing(read().await?, edited, condition).map(Some),
-        // A caller that asks for tags has seen the real types.
-        Condition::Version(expected) if !Style::current().is_response_tagged => {
+        Condition::Version(expected) if keeps_types.is_none() && edits::may_lose_types(edited) => {
             let stored = match read().await {
                 // The caller can't have edited a value that the gateway can't show.
                 Err(problem) if problem.code == Code::Unreadable => None,

@@ -36,7 +36,8 @@ struct Set {
     /// Keeps the expiration time of an existing value, in which case `ttl_ms` only applies to a new one.
     keep_ttl: Option<bool>,
     /// Converts the new value to the types of the current one, such as bytes or 32-bit floats, and rejects it
-    /// if that is impossible. Combine this with `If-Match` to guard against concurrent writes.
+    /// if that is impossible. Combine this with `If-Match` to guard against concurrent writes. Pass `false` to
+    /// let a write with `If-Match` change those types.
     keep_types: Option<bool>,
 }
 

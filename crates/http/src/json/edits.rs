@@ -4,12 +4,28 @@
 //! `null`, for example, so such a write would store `null` in a field that the caller never touched.
 //!
 //! The caller may have reordered a list, so all elements of a list count as the same place. A finite 32-bit
-//! float isn't a reason to reject an edit, because applications read the same number afterward.
+//! float or a numeric map key isn't a reason to reject an edit, because applications read the same number
+//! afterward.
 
 use std::collections::HashMap;
 
 use atomix::resource::encoding::Any;
 use atomix::{Index, Versioned};
+
+use super::Style;
+use super::tags::without_tags;
+
+/// Returns whether the current request's `edited` value needs a [`check`]. A caller that asks for tags has seen
+/// the real types, so it can only lose them by sending those tags back without `tagged=true`.
+pub(crate) fn may_lose_types(edited: &Any) -> bool {
+    let style = Style::current();
+    !style.is_response_tagged || (!style.is_request_tagged && has_tags(edited))
+}
+
+fn has_tags(value: &Any) -> bool {
+    matches!(value, Any::List(_) | Any::Map(_))
+        && without_tags(value.clone()).is_ok_and(|read| read != *value)
+}
 
 /// Checks a plain JSON write that replaces version `expected` of a value. Passes if the version has changed,
 /// so that the caller learns about the conflict instead.
@@ -28,7 +44,7 @@ pub(crate) fn check(stored: Option<&Versioned<Any>>, expected: Index, edited: &A
 struct Place {
     has_false_null: bool,
     has_bytes: bool,
-    /// Whether this is the value of a map key that isn't a string.
+    /// Whether this is the value of a map key that applications can't read back from a string.
     has_typed_key: bool,
     elements: Option<Box<Place>>,
     fields: HashMap<String, Place>,
@@ -48,7 +64,8 @@ impl Place {
             Any::Map(entries) => {
                 for (key, value) in entries {
                     let field = self.fields.entry(field_name(key)).or_default();
-                    field.has_typed_key |= !matches!(key, Any::Text(_));
+                    field.has_typed_key |=
+                        matches!(key, Any::Bytes(_) | Any::List(_) | Any::Map(_) | Any::Null);
                     field.add(value);
                 }
             }
@@ -60,6 +77,9 @@ impl Place {
         let is_byte = |element: &Any| matches!(element, Any::Unsigned(0..=255));
         match edited {
             Any::Null if self.has_false_null => Some("a stored infinity, NaN or nested option into null"),
+            Any::Map(_) if (self.has_false_null || self.has_bytes) && has_tags(edited) => {
+                Some("a tag into an ordinary object")
+            }
             Any::List(elements) if self.has_bytes && elements.iter().all(is_byte) => {
                 Some("stored bytes into a list of numbers")
             }

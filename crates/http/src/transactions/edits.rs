@@ -27,7 +27,9 @@ impl Plan {
                 }
                 _ => None,
             });
-            let Some((key, version, edited)) = edit else { continue };
+            let Some((key, version, edited)) = edit.filter(|edit| edits::may_lose_types(edit.2)) else {
+                continue;
+            };
             // The caller can't have edited a value that is unreadable.
             let stored = match key {
                 Some(key) => match handles.maps[path].get_versioned(key).await {

@@ -254,12 +254,14 @@ async fn s13_only_a_request_that_would_end_in_the_waiting_period_fails() {
         caller.put(LOCK, "").await,
         caller.put(&format!("{LOCK}?wait_ms=20000"), "").await,
         caller.with("idempotency-key", "a").post("/v1/tasks/take/t?wait_ms=1000", "").await,
-        caller.put(CURRENT, "").await,
     ] {
         assert_eq!(reply.problem(), (503, "unavailable"));
         assert!(reply.json["reason"] == "waiting-period" && reply.json["effect"] == "not-done", "{reply:?}");
         assert!((28..=30).contains(&reply.header("retry-after").parse::<u64>().unwrap()), "{reply:?}");
     }
+    let renewal = caller.put(CURRENT, "").await;
+    assert!(renewal.json["reason"] == "waiting-period", "{renewal:?}");
+    assert!(renewal.header("retry-after").parse::<u64>().unwrap() < 5, "the session must stay open");
     // This wait is longer than the session's TTL.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let (reply, waited_ms) = timed(caller.put(&format!("{LOCK}?wait_ms=30000"), "")).await;

@@ -17,7 +17,7 @@ use std::time::Duration;
 use atomix::resource::encoding::Any;
 use atomix::resource::is_below;
 use atomix::resource::management::no_op;
-use atomix::{Atomix, Index, NotDone, ResourceError, Session, permissions};
+use atomix::{Atomix, Index, NotDone, ResourceError, Session};
 use atomix_http::json::MAX_EXACT;
 
 use super::input::Input;
@@ -166,7 +166,7 @@ async fn check_no_other_data(atomix: &Atomix, input: &Input) -> Result {
     // The export of a whole cluster says nothing about who owns the other paths.
     let folder = input.facts.folder.as_deref().filter(|folder| *folder != "/");
     let is_expected = |path: &str| {
-        path == permissions::PATH
+        is_below(path, "/.atomix")
             || input.resources.contains_key(path)
             || folder.is_some_and(|folder| is_below(path, folder))
     };

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use self::forecast::{Forecast, peeked};
 use self::sending::Shared;
 use super::error::RateLimitError;
-use super::op::{Ruling, Call, Digest, Inspect, Inspection, Reset};
+use super::op::{Call, Digest, Inspect, Inspection, Reset, Ruling};
 use super::rate::Rate;
 use super::state::RateLimiter;
 
@@ -255,7 +255,9 @@ impl ResourceHandle for DistributedRateLimiter {
 
     fn from_handle(handle: Handle<RateLimiter>) -> Self {
         let forecast = Mutex::new(Forecast::new(handle.instance().0));
-        let create = || Arc::new(Shared { requests: Requests::new(handle.clone()), forecast, own_ids: Mutex::default() });
+        let create = || {
+            Arc::new(Shared { requests: Requests::new(handle.clone()), forecast, own_ids: Mutex::default() })
+        };
         let shared = handle.shared(Shared::handle, create);
         DistributedRateLimiter { shared, rate: None, call_id: None, keyed: None }
     }

@@ -104,6 +104,6 @@ export function editExisting(json) {
       editor.view(allowsOtherTypes),
       h("label.beside.small", {}, h("input", { type: "checkbox", onchange }), "Allow the type to change"),
     ],
-    request: () => ({ body: editor.json(), query: { keep_types: allowsOtherTypes ? null : "true" } }),
+    request: () => ({ body: editor.json(), query: { keep_types: String(!allowsOtherTypes) } }),
   };
 }

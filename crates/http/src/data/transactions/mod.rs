@@ -194,11 +194,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Rejects an edit that would lose a value's types. A caller that asks for tags has seen those types.
+    /// Rejects an edit that would lose a value's types.
     async fn check_edits(&self, client: &Client, handles: &Handles) -> Result<()> {
-        if crate::json::Style::current().is_response_tagged {
-            return Ok(());
-        }
         let (place, problem) = match self.plan.lossy_edit(handles).await {
             Ok(None) => return Ok(()),
             Ok(Some((place, loss))) => {

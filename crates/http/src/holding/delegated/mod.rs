@@ -273,7 +273,10 @@ impl Contact<'_> {
         // Shortly after a restore, a client may still be relying on the same grant, having acquired it in log
         // entries that the restore lost (S13).
         if sent < self.session.settled_at() {
-            return Err(refusals::waiting_period(self.session.settled_at().since(self.session.now())));
+            let left = self.session.settled_at().since(self.session.now());
+            // A caller that paused its renewals for the whole period would lose its session.
+            let retry_after = Some(left.min(self.session_request.id.ttl / 3));
+            return Err(Problem { retry_after, ..refusals::waiting_period(left) });
         }
         Ok(milliseconds(shorten_for_drift(sent.since(self.arrived) + Duration::from_millis(valid_ms))))
     }

@@ -106,6 +106,12 @@ impl<G> Request<G> {
         // Wait until the session is valid before creating the `Hold`. If the future is dropped during the
         // wait, the application never saw the grant, so the request must be canceled. Dropping a `Hold` would
         // release the grant as if it had been used, and a queue would count that as an attempt at the item.
+        let left = session.settled_at().since(session.now());
+        // The leader only knows the wait in the command, and the request may have been delayed.
+        if !left.is_zero() && until.is_some_and(|until| until <= session.settled_at()) {
+            let seconds_left = left.as_millis().div_ceil(1_000).try_into().unwrap_or(u32::MAX);
+            return Err(ResourceError::NotDone(NotDone::WaitingPeriod { seconds_left }).into());
+        }
         let usable = before(until_usable(&*requests, wait), time_up).await;
         usable.ok_or(Denied::Refused(Refusal::TimedOut))??;
         let Some(request) = self.decided() else { return Err(ResourceError::Undecodable.into()) };

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use atomix_collections::queue::op::{
-    Abort, Aborted, Acquit, AddTracked, AwaitOutcome, Cancel, Declare, Extras, Find, Given, HasOrigins, Import,
-    ImportId, ImportOnce, Imported, List, LocalTick, NewTask, Origin, Outcome, PauseFor, QueueRecord,
+    Abort, Aborted, Acquit, AddTracked, AwaitOutcome, Cancel, Declare, Extras, Find, Given, HasOrigins,
+    Import, ImportId, ImportOnce, Imported, List, LocalTick, NewTask, Origin, Outcome, PauseFor, QueueRecord,
     ResumesIn, RunNow, Selector, Span, Stopping, Survey, TaskRecord, Tick, Track, Tracking, Waited,
 };
 use atomix_collections::queue::{Failure, Queue, TakenTask, TaskOptions, TaskState};
