@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use crate::gateway::Routes;
-use crate::json::{Style, edits, milliseconds};
+use crate::json::{edits, milliseconds};
 use crate::problem::{Code, Problem, Result};
 use crate::request::json::Json;
 use crate::request::{Condition, entity_tag};

@@ -37,7 +37,7 @@ async fn l31_grants_tasks_and_places_outlive_their_gateway() {
         let behind = tokio::spawn(lock.lock());
         until_waiters(&world.atomix, "/l", 2).await;
         world.gateway.stop();
-        Box::new(behind)
+        Some(behind)
     };
     let poll = format!("{LOCK}?wait_ms=30000");
     let (stopped, behind) = tokio::join!(first.put(&poll, ""), stop);

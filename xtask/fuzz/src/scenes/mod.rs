@@ -185,7 +185,7 @@ async fn rate_limiter(sessions: &Sessions) -> Played {
     let mut canceled = Box::pin(theirs.acquire("a", 1));
     let (mut endless, mut timed) =
         (Box::pin(theirs.acquire("a", 2)), Box::pin(limiter.acquire_for("a", 1, HOUR)));
-    let cx = &mut std::task::Context::from_waker(std::task::Waker::noop());
+    let cx = &mut task::Context::from_waker(Waker::noop());
     let _ = (canceled.as_mut().poll(cx), endless.as_mut().poll(cx), timed.as_mut().poll(cx));
     drop(canceled);
     forget((endless, timed, theirs.try_acquire("a", 1).await?));
