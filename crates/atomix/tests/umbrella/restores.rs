@@ -51,11 +51,11 @@ async fn restore(options: Restore, backup: &[u8]) -> Test<New> {
     Ok(New { restored, atomix: cluster.client().await?, _cluster: cluster, _folder: folder })
 }
 
-/// Stores 100 entries and a value that expire in an hour, and one entry that expires in five.
+/// Stores 100 entries and a value that expire in an hour, and one entry that expires just after two.
 async fn fill(atomix: &Atomix) -> Test {
     let map = atomix.map::<u32, u32>("/map").await?;
     for key in 0..=100 {
-        map.with_ttl(if key == 0 { 5 * HOUR } else { HOUR }).put(&key, &0).await?;
+        map.with_ttl(if key == 0 { 2 * HOUR + 120 * SECOND } else { HOUR }).put(&key, &0).await?;
     }
     atomix.value::<u32>("/value").await?.with_ttl(HOUR).set(&1).await?;
     Ok(())
@@ -79,7 +79,7 @@ async fn t4_a_restore_counts_the_age_of_its_backup() -> Test {
     assert_eq!(new.atomix.value::<u32>("/value").await?.get().await?, None);
     let tasks = new.atomix.task_queue::<u32>("/tasks", settings).await?;
     assert_eq!(tasks.take_for(60 * SECOND).await?.expect("it is due").attempt().number(), 1);
-    sleep(3 * HOUR + 60 * SECOND).await;
+    sleep(120 * SECOND).await;
     assert_eq!(new.atomix.map::<u32, u32>("/map").await?.len().await?, 0);
     Ok(())
 }
