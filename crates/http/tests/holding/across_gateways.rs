@@ -45,7 +45,7 @@ async fn l31_grants_tasks_and_places_outlive_their_gateway() {
     assert_eq!(second.put(&format!("{LOCK}?wait_ms=1"), "").await.problem(), (409, "held"));
     let first_waiter = second.get(LOCK).await.ok()["waiters"][0]["session"].clone();
     assert_eq!(first_waiter, second.get("/v1/elections/leader/e").await.ok()["session"]);
-    drop(behind);
+    behind.unwrap().abort();
     let (granted, unlocked) = tokio::join!(second.put(&poll, ""), guard.unlock());
     unlocked.unwrap();
     granted.ok();
