@@ -104,6 +104,14 @@ class Sealed(pydantic.BaseModel):
         return {"cents": self.cents, "nonce": uuid4().hex}
 
 
+class Sparse(pydantic.BaseModel):
+    best: Renamed | None = Renamed(cents=0)
+
+    @pydantic.model_serializer
+    def without_defaults(self) -> dict[str, Any]:
+        return {"best": {"cents": self.best.cents}} if self.best and self.best.cents else {}
+
+
 class Basket(pydantic.BaseModel):
     all_lines: list[Renamed] = pydantic.Field(alias="allLines")
     limit: float = 0
@@ -155,6 +163,9 @@ KEPT: list[tuple[Any, Any, Callable[[Any], Any], Any]] = [
     (list[Line], [A, B], in_place(lambda old: setattr(old[0], "cents", 2)), [line(2, "a"), B]),
     (list[Line], [A, line(1, "b")], lambda old: old[1:], [line(1, "b")]),
     (list[Line], [A, line(1, "b")], lambda _: [Line(1), Line(1)], [A, line(1, "b")]),
+    (list[Line], [A, line(1, "b")], lambda _: [Line(3), Line(1), Line(1)], [line(3), A, line(1, "b")]),
+    (list[Line], [A, line(1, "b"), B], lambda old: old[::-1], [B, line(1, "b"), A]),
+    (Sparse, {"best": line(0, "a")}, lambda old: old, {"best": line(0, "a")}),
     (Sorted, {"lines": [B, A]}, lambda old: Sorted(old.lines[:1]), {"lines": [A]}),
     (
         set[Label],
@@ -179,6 +190,8 @@ KEPT: list[tuple[Any, Any, Callable[[Any], Any], Any]] = [
 DROPPED: list[tuple[Any, Any, Callable[[Any], Any], Any]] = [
     (None, A, lambda old: {"cents": 1}, line(1)),
     (Order, {"best": A, "by_user": {"x": B}}, lambda _: Order(), {"best": None, "by_user": {}}),
+    (Sparse, {"best": A}, lambda _: Sparse(best=None), {}),
+    (Sparse, {"best": line(0)}, lambda _: Sparse(best=None), {}),
     (Line | Refund, A, lambda _: Refund(1), {"cents": 1, "kind": "refund"}),
     (Card | Cash, {"kind": "card", "x": 1}, lambda _: {"kind": "cash"}, {"kind": "cash"}),
     (Renamed, {"price": 0, "note": "a"}, lambda _: Renamed(cents=5), line(5, "a")),
@@ -207,6 +220,8 @@ def test_an_update_writes(kind: Any, stored: Any, change: Callable[[Any], Any], 
 AS_DICT = Codec[Any](dict, lambda data: {name: data[name] for name in ("cents", "iou") if name in data})
 UNCLEAR: list[tuple[Any, Any, Callable[[Any], Any]]] = [
     (list[Line], [A, line(1, "b")], lambda _: [Line(1)]),
+    (list[Line], [A, line(1, "b"), line(2)], lambda _: [Line(1), Line(2), Line(1)]),
+    (Sparse, {"best": A}, lambda _: Sparse()),
     (list[Sealed], [A], lambda _: [Sealed(cents=1)]),
     (set[Label], [{"name": "a", "note": 1}, {"name": "a", "note": 2}], lambda old: old),
     (AS_DICT, A, lambda _: {"iou": 1}),
@@ -224,6 +239,13 @@ def test_an_update_fails_if_a_field_has_no_certain_place(
 def test_an_unstable_encoding_keeps_unknown_fields() -> None:
     assert updated(Sealed, A, lambda _: Sealed(cents=5))["note"] == "a"
     assert updated(list[Sealed], [A], lambda old: [Sealed(cents=5), *old])[1]["note"] == "a"
+
+
+def test_a_field_that_moved_into_ciphertext_is_not_kept() -> None:
+    codec = Codec[Any](
+        lambda it: {"secret": f"{uuid4()} {it}"}, lambda it: it.get("card") or it["secret"][37:]
+    )
+    assert updated(codec, {"card": "1234", "note": "a"}, lambda old: old).keys() == {"secret", "note"}
 
 
 def test_a_random_default_is_stored_beside_unknown_fields() -> None:

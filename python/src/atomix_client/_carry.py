@@ -11,7 +11,7 @@ still there. If we can't tell whether an ignored field still has a place, the wr
 import dataclasses
 import json
 from collections import Counter, defaultdict
-from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
 from typing import Any, Generic, NamedTuple
@@ -24,7 +24,7 @@ from ._errors import NotDone
 from ._tagged import exact, fields_of, tag, untag, with_keys_of
 
 _Path = tuple[str | int, ...]
-_PROBE = {"\0probe": ["\0"]}
+_PROBE = [{"\0probe": ["\0"]}]
 """Data that no field's type can read without failing or producing a different value."""
 
 
@@ -204,6 +204,12 @@ class Original(Generic[V]):
                     raise _undecided(name)
                 fields[name] = exact(item)
                 self._carried.append(name)
+            elif fields_of(item) and _is_left_out(new, name):
+                if name in known.fields:
+                    self._check_nothing_ignored(place, {(*place.path, name)})
+                elif any(self._are_ignored([path]) for path in _paths(item, (*place.path, name))):
+                    fields[name] = exact(item)
+                    self._carried.append(name)
         return fields
 
     def _equal_items(self, place: _Place, new: _Node) -> dict[int, _Place]:
@@ -218,6 +224,7 @@ class Original(Generic[V]):
             if id(item.source) not in self._places:
                 equals[_text(item.data)][1].append(index)
         has_new_item = not all(olds for olds, _ in equals.values())
+        moved = _moved(place.known, new) if any(len(olds) > 1 for olds, _ in equals.values()) else set()
         unclear: set[_Path] = set()
         for text, (olds, indexes) in equals.items():
             are_alike = len({json.dumps(old.stored, sort_keys=True) for old in olds}) == 1
@@ -225,17 +232,22 @@ class Original(Generic[V]):
             may_be_unchanged = (
                 has_new_item and olds and olds[0].known.fields and text not in self._stable_parts
             )
-            if len(indexes) == len(olds) or (are_alike and 0 < len(indexes) < len(olds)):
+            are_in_order = len(indexes) == len(olds) and text not in moved
+            if are_in_order or (are_alike and 0 < len(indexes) <= len(olds)):
                 same.update(zip(indexes, olds, strict=False))
             elif indexes or may_be_unchanged:
                 unclear.update(old.path for old in olds)
         if len(items) < len(place.stored) and has_new_item:
             traced = {old.path for old in items.values()}
             unclear |= {(*place.path, at) for at in range(len(place.stored))} - traced
-        for path in self._ignored_fields() if unclear else ():
-            if path[: len(place.path) + 1] in unclear:
-                raise _undecided(str(path[-1]))
+        self._check_nothing_ignored(place, unclear)
         return same
+
+    def _check_nothing_ignored(self, place: _Place, parts: set[_Path]) -> None:
+        """Fails if the type ignores a field inside one of these parts of `place`."""
+        for path in self._ignored_fields() if parts else ():
+            if path[: len(place.path) + 1] in parts:
+                raise _undecided(str(path[-1]))
 
     @cached_property
     def _stable_parts(self) -> set[str]:
@@ -277,9 +289,18 @@ class Original(Generic[V]):
     def _read_alike(self, data: Any, reference: Any) -> bool:
         try:
             expected, found = self._read(reference), self._read(data)
-            return _text(found) == _text(expected) or _agrees(found, expected, self._read(reference))
+            if _text(found) == _text(expected):
+                return True
+            return _agrees(found, expected, self._read(reference)) and not self._hides_change(data, reference)
         except Exception:
             return False
+
+    def _hides_change(self, data: Any, reference: Any) -> bool:
+        """Compares the decoded objects, which reveal a difference that ciphertext would hide."""
+        with suppress(Exception):
+            found, first, second = (self._codec.decode(plain(it)) for it in (data, reference, reference))
+            return bool(first == second != found)
+        return False
 
 
 def apply_change(codec: Codec[V], old: Original[V] | None, change: Callable[[V | None], V]) -> tuple[V, bool]:
@@ -297,7 +318,7 @@ def apply_change(codec: Codec[V], old: Original[V] | None, change: Callable[[V |
 def _undecided(name: str) -> NotDone:
     return NotDone(
         f"can't tell whether the new value should keep the unknown field {name[:200]!r}: use `put` or `set` "
-        "to replace the whole value"
+        "to replace the whole value (in a transaction, first `remove` the entry or `clear` the value)"
     )
 
 
@@ -309,6 +330,32 @@ def _agrees(found: Any, first: Any, second: Any) -> bool:
     if all(isinstance(it, list) for it in (found, first, second)):
         return len(found) == len(first) == len(second) and all(map(_agrees, found, first, second))
     return _text(found) == _text(first) or _text(first) != _text(second)
+
+
+def _moved(known: _Node, new: _Node) -> set[str]:
+    """Returns the texts of the known items that may have traded places with an equal one.
+
+    There are none if the application only inserted items, or only removed some.
+    """
+    before, after = ([_text(item.data) for item in node.items] for node in (known, new))
+    shorter, longer = sorted((before, after), key=len)
+    rest = iter(longer)
+    if all(text in rest for text in shorter):
+        return set()
+    return {text for at, text in enumerate(before) if after[at : at + 1] != [text]}
+
+
+def _paths(stored: Any, path: _Path) -> Iterator[_Path]:
+    """Yields the fields of an object, and those of the objects that it contains."""
+    for name, item in (fields_of(stored) or {}).items():
+        yield (*path, name)
+        yield from _paths(item, (*path, name))
+
+
+def _is_left_out(owner: _Node, name: str) -> bool:
+    """Returns whether a field that the encoding lacks still has an object, such as one with its defaults."""
+    member = _member(owner.source, {name: None}).get(name)
+    return member is not None and not isinstance(member, Collection)
 
 
 def _may_be_another_variant(known: _Node, new: _Node) -> bool:

@@ -142,7 +142,7 @@ impl Generator {
             }
             Part::Colored { id, child, color } => {
                 *color = if is_edited { Color::Blue } else { Color::Red };
-                self.may_fail |= is_edited;
+                self.may_fail |= is_edited && has_extra(*id);
                 (id, child, false)
             }
             Part::Renamed { id, child } | Part::Sealed { id, child, .. } => (id, child, false),

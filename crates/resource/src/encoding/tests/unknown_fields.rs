@@ -223,14 +223,78 @@ fn a_field_that_decoding_converts_is_not_kept() {
 #[test]
 fn a_struct_that_is_skipped_because_of_its_defaults_keeps_its_fields() {
     types! {
-        struct Account { #[serde(default, skip_serializing_if = "is_default")] user: User }
+        struct Account<T: Default + PartialEq = User> {
+            #[serde(default, skip_serializing_if = "is_default")] user: T,
+        }
+        struct Flat<T> { #[serde(flatten)] inner: T }
     }
-    fn is_default(user: &User) -> bool {
-        *user == User::default()
+    fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+        *value == T::default()
     }
     let account = |age| json!({"user": user(age, "e")});
     update(&account(0), |_: &mut Account| (), account(0));
     update(&account(0), |it: &mut Account| it.user = TWO, account(2));
+    let two_fields = json!({"user": {"age": 0, "email": "e", "phone": {"a": 1}}});
+    update(&two_fields, |_: &mut Account| (), two_fields.clone());
+
+    undecided(&account(1), |it: &mut Account| it.user.age = 0);
+    undecided(&account(1), |it: &mut Flat<Account>| it.inner.user.age = 0);
+    update(&json!({"user": TWO, "due": 1}), |it: &mut Account| it.user.age = 0, json!({"due": 1}));
+    update(&account(1), |it: &mut Account<Option<User>>| it.user = None, json!({}));
+    update(&account(1), |it: &mut Flat<Account<Option<User>>>| it.inner.user = None, json!({}));
+    update(&account(1), |it: &mut Flat<Option<Account>>| it.inner = None, json!({}));
+    update(&account(1), |it: &mut Flat<BTreeMap<String, User>>| it.inner.clear(), json!({}));
+    update(&json!({"user": [user(1, "e")]}), |it: &mut Account<Vec<User>>| it.user.clear(), json!({}));
+}
+
+#[test]
+fn a_skipped_option_is_never_brought_back() {
+    types! {
+        struct Account { #[serde(default, skip_serializing_if = "none_or_expired")] user: Option<User> }
+    }
+    #[allow(clippy::ref_option, clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+    fn none_or_expired(user: &Option<User>) -> bool {
+        user.is_none_or(|user| user.age > 1)
+    }
+    update(&json!({"user": TWO, "due": 1}), |it: &mut Account| it.user = None, json!({"due": 1}));
+    undecided(&json!({"user": user(2, "e")}), |it: &mut Account| it.user = None);
+}
+
+#[test]
+fn a_flattened_enum_only_casts_doubt_on_what_its_variant_may_contain() {
+    types! {
+        struct Order { customer: User, #[serde(flatten)] status: Status }
+        #[serde(tag = "status")] enum Status { Open { clerk: User }, Paid { clerk: User } }
+    }
+    let order = |status, clerk| json!({"customer": user(1, "c"), "status": status, "clerk": clerk});
+    let pay = |it: &mut Order| it.status = Status::Paid { clerk: TWO };
+    update(&order("Open", json!(TWO)), pay, order("Paid", json!(TWO)));
+    undecided(&order("Open", user(2, "e")), pay);
+}
+
+#[test]
+fn a_field_that_may_have_moved_into_ciphertext_is_not_kept() {
+    fn encrypt<S: Serializer>(text: &str, serializer: S) -> Result<S::Ok, S::Error> {
+        thread_local!(static NONCE: Cell<u32> = const { Cell::new(0) });
+        let plain = text.rsplit(' ').next().unwrap();
+        format!("{:08} {plain}", NONCE.replace(NONCE.get() + 1)).serialize(serializer)
+    }
+    types! {
+        #[serde(from = "Json")] struct Lenient { #[serde(serialize_with = "encrypt")] secret: String }
+        struct Derived { #[serde(default, serialize_with = "encrypt")] secret: String }
+    }
+    impl From<Json> for Lenient {
+        fn from(json: Json) -> Self {
+            Lenient { secret: json["secret"].as_str().or(json["email"].as_str()).unwrap_or_default().into() }
+        }
+    }
+    fn keeps_email<T: Serialize + DeserializeOwned>(stored: &Json) -> bool {
+        let written = written(&encode_value(stored).unwrap(), |_: &mut T| ());
+        decode_value::<Json>(&written).unwrap()["email"] == "e"
+    }
+    undecided(&json!({"email": "e"}), |_: &mut Lenient| ());
+    assert!(keeps_email::<Lenient>(&json!({"secret": "s", "email": "e"})));
+    assert!(keeps_email::<Derived>(&json!({"email": "e"})));
 }
 
 #[test]
@@ -281,6 +345,11 @@ fn a_list_item_keeps_its_fields_only_if_it_is_the_same_item() {
     update(&json!([b, twin]), |it: &mut List| it.push(TWO), json!([b, twin, TWO]));
     update(&json!([c, b, twin]), |it: &mut List| _ = it.remove(0), json!([b, twin]));
     undecided(&json!([b, twin, c]), |it: &mut List| _ = it.remove(0));
+    undecided(&json!([b, twin, c]), |it: &mut List| it.rotate_left(1));
+    undecided(&json!([b, twin, c]), |it: &mut List| it.reverse());
+    update(&json!([b, twin, c]), |it: &mut List| it[2].age = 9, json!([b, twin, {"age": 9}]));
+    update(&json!([b, twin]), |it: &mut List| it.insert(1, User { age: 9 }), json!([b, {"age": 9}, twin]));
+    update(&json!([b, b, c]), |it: &mut List| it.reverse(), json!([c, b, b]));
     undecided(&json!([b, twin]), |_: &mut BTreeSet<User>| ());
     update(&json!([b, b, c]), |it: &mut List| _ = it.remove(0), json!([b, c]));
 

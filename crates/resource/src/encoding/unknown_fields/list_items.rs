@@ -39,6 +39,7 @@ pub(super) fn fates<'a>(
         groups.entry(item.digest).or_default().1.push(item);
     }
     let has_new_item = groups.values().any(|(old, _)| old.is_empty());
+    let moved = moved(known, written);
     let (mut fates, mut needs_origins) = (Vec::new(), false);
     for (old, new) in groups.into_values() {
         // An item with an unstable encoding looks like a new one even if it is unchanged.
@@ -51,7 +52,8 @@ pub(super) fn fates<'a>(
             continue;
         };
         let are_alike = old.iter().all(|(stored, _)| stored.digest == old[0].0.digest);
-        if new.len() == old.len() || are_alike && (1..old.len()).contains(&new.len()) {
+        let are_in_order = new.len() == old.len() && !moved.contains(&old[0].1.digest);
+        if are_in_order || are_alike && (1..=old.len()).contains(&new.len()) {
             fates.extend(
                 old.iter().zip(new).map(|(&(stored, known), new)| Fate::Unchanged([stored, known, new])),
             );
@@ -64,6 +66,18 @@ pub(super) fn fates<'a>(
         fates.extend(stored.iter().filter(|item| !traced.contains(&item.address())).map(Fate::Untraced));
     }
     fates
+}
+
+/// Returns the digests of the known items that may have traded places with an equal one. There are none if
+/// the application only inserted items, or only removed some.
+fn moved(known: &[Node<'_>], written: &[Node<'_>]) -> BTreeSet<u64> {
+    let (shorter, longer) = if known.len() < written.len() { (known, written) } else { (written, known) };
+    let mut rest = longer.iter();
+    if shorter.iter().all(|item| rest.any(|other| other.digest == item.digest)) {
+        return BTreeSet::new();
+    }
+    let digests = known.iter().map(|item| item.digest).enumerate();
+    digests.filter(|&(at, old)| written.get(at).is_none_or(|new| new.digest != old)).map(|it| it.1).collect()
 }
 
 /// Returns the stored item that each known item was decoded from.

@@ -101,7 +101,7 @@ fn restored<'a>(writer: &Prober<'a>, ignored: &[Candidate<'a>]) -> Result<Bytes>
 fn undecided(field: &Candidate<'_>) -> EncodingError {
     EncodingError::new(format!(
         "can't tell whether the new value should keep the unknown field `{}`; use `put` or `set` to replace \
-         the whole value",
+         the whole value (in a transaction, first `remove` the entry or `clear` the value)",
         field.name.text().unwrap_or_default().escape_debug()
     ))
 }

@@ -105,10 +105,12 @@ impl<'a> Search<'a> {
     }
 
     fn compare_structs(&mut self, forms @ [stored, known, written]: Forms<'a>, path: Path) {
-        let [in_stored, in_known, in_written] = forms.map(Node::by_name);
+        let [in_stored, in_written] = [stored, written].map(Node::by_name);
         let is_flattened = known.role == Role::Flattened && written.role == Role::Flattened;
         let (earlier, missing) = (self.found.len(), stored.entries_not_in(known));
-        let (mut path, mut has_other_tag, mut is_other_content) = (path, false, false);
+        let (mut path, mut is_other_content) = (path, false);
+        // The number of candidates that precede the first changed tag, and so are outside its variant.
+        let mut before_other_tag = None;
         for field in known.entries() {
             let new = in_written.get(&field.name).filter(|_| !is_other_content);
             let old = in_stored.get(&field.name).copied();
@@ -119,38 +121,94 @@ impl<'a> Search<'a> {
                     || old.is_some_and(|old| self.is_converted(old, field, path));
                 // The fields of an adjacently tagged variant are all in the entry that follows its tag.
                 is_other_content = is_other && field.value.role == Role::AdjacentTag;
-                has_other_tag |= is_other && !(is_other_content && is_flattened);
+                if is_other && !(is_other_content && is_flattened) {
+                    before_other_tag.get_or_insert(self.found.len());
+                }
             }
-            let Some(new) = new else { continue };
             let alias = || missing.iter().copied().find(|old| self.is_alias(stored, old, field, path));
-            if let Some(old) = old.or_else(alias) {
-                self.compare([&old.value, &field.value, &new.value], hash((path, field.place)));
+            let Some(old) = old.or_else(alias) else { continue };
+            let place = hash((path, field.place));
+            if let Some(new) = new {
+                self.compare([&old.value, &field.value, &new.value], place);
+            } else if !in_written.contains_key(&field.name) && self.is_newly_skipped(written, field, place) {
+                self.doubt(&old.value, &field.value, place);
             }
         }
-        // The variants of an untagged enum share a path, but a converted one gains fields.
-        let gained = known.entries().iter().filter(|entry| !in_stored.contains_key(&entry.name));
-        let place = hash((path, gained.fold(0, |sum, entry| entry.name.wrapping_add(sum))));
-        for entry in stored.entries().iter().filter(|entry| !in_known.contains_key(&entry.name)) {
-            if let Some(new) = in_written.get(&entry.name) {
-                self.compare([&entry.value, &new.value, &new.value], hash((path, new.place)));
-                continue;
-            }
-            let mut candidate = stored_field(place, stored, entry, Some(written));
-            // `skip_serializing_if` leaves out a struct whose known fields have their defaults, but it may
-            // have unknown ones. We keep all of it, although the type would reject a duplicate.
-            if known.skipped.contains(&entry.name) && !entry.value.entries().is_empty() {
-                candidate.probes[0] = candidate.probes[1];
-            }
-            self.found.push(candidate);
-        }
-        if self.found.len() > earlier && (has_other_tag || self.is_other_variant(forms, is_flattened, path)) {
+        self.find_missing(forms, path);
+        if self.found.len() > earlier
+            && (before_other_tag.is_some() || self.is_other_variant(forms, is_flattened, path))
+        {
             if is_flattened {
                 // The candidates may belong to a flattened enum's old variant, or to the struct around it.
-                self.found[earlier..].iter_mut().for_each(|candidate| candidate.restore = None);
+                let unclear = &mut self.found[before_other_tag.unwrap_or(earlier)..];
+                unclear.iter_mut().for_each(|candidate| candidate.restore = None);
             } else {
                 self.found.truncate(earlier);
             }
         }
+    }
+
+    /// Finds the candidates among the fields that the stored struct has and the known one lacks.
+    fn find_missing(&mut self, [stored, known, written]: Forms<'a>, path: Path) {
+        // The variants of an untagged enum share a path, but a converted one gains fields.
+        let gained = known.entries_not_in(stored);
+        let place = hash((path, gained.iter().fold(0, |sum, entry| entry.name.wrapping_add(sum))));
+        // Code that accepts duplicates may have moved a field into ciphertext, where no probe can see it.
+        let may_hide_fields = gained
+            .into_iter()
+            .filter(|entry| !entry.value.is_stable())
+            .any(|entry| self.accepts_twice(self.reader, stored, entry, hash((place, entry.name))));
+        let (in_written, target) = (written.by_name(), (!may_hide_fields).then_some(written));
+        for entry in stored.entries_not_in(known) {
+            if let Some(new) = in_written.get(&entry.name) {
+                self.compare([&entry.value, &new.value, &new.value], hash((path, new.place)));
+            } else if known.skipped.contains(&entry.name) && !entry.value.entries().is_empty() {
+                self.find_in_skipped(entry, written, hash((place, entry.name)));
+            } else {
+                self.found.push(stored_field(place, stored, entry, target));
+            }
+        }
+    }
+
+    /// Finds the candidates in a stored struct that `skip_serializing_if` leaves out of the known and the
+    /// written value. To keep one of them, we keep the whole struct.
+    fn find_in_skipped(&mut self, skipped: &'a Entry<'a>, written: &'a Node<'a>, path: Path) {
+        // We can't see whether the application has cleared an `Option`.
+        let is_optional = self.ignores(hash((path, "none")), [Edit::Clear(&skipped.value)]);
+        for (position, (map, entry)) in skipped.value.all_entries().into_iter().enumerate() {
+            self.found.push(Candidate {
+                group: hash((path, position, entry.name)),
+                name: &entry.key,
+                probes: [Edit::AddTwice { map, entry }, Edit::Garble(&entry.value)],
+                restore: (!is_optional).then_some(Edit::Add { map: written, entry: skipped }),
+            });
+        }
+    }
+
+    /// Returns whether the known `entry`, which the written `map` lacks, may be a struct that is still there.
+    /// An `Option` or a collection is skipped because its content is gone.
+    fn is_newly_skipped(&mut self, map: &'a Node<'a>, entry: &'a Entry<'a>, path: Path) -> bool {
+        if entry.value.role == Role::Collection || matches!(entry.value.content, Content::Scalar(_)) {
+            return false;
+        }
+        // A struct with a flattened field doesn't report what it skips, but it rejects a duplicate.
+        let writer = self.writer;
+        let is_skipped = map.skipped.contains(&entry.name)
+            || map.role == Role::Flattened && !self.accepts_twice(writer, map, entry, path);
+        let as_none = [Edit::Add { map, entry }, Edit::Clear(&entry.value)];
+        is_skipped && !*self.answers.entry(hash((path, "cleared"))).or_insert_with(|| writer.ignores(as_none))
+    }
+
+    /// Returns whether the input of `prober` can be decoded with two copies of `entry` in `map`.
+    fn accepts_twice(
+        &mut self,
+        prober: &Prober<'a>,
+        map: &'a Node<'a>,
+        entry: &'a Entry<'a>,
+        path: Path,
+    ) -> bool {
+        let accepts = || prober.read([Edit::AddTwice { map, entry }], |_| ()).is_some();
+        *self.answers.entry(hash((path, "twice"))).or_insert_with(accepts)
     }
 
     /// Returns whether decoding converted the variant with the tag `old` to another one, as opposed to

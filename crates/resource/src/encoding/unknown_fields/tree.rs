@@ -11,6 +11,9 @@ use crate::encoding::value::Value;
 /// The encoding of a name that no enum has a variant for.
 const NO_VARIANT: &[u8] = b"\xb1atomix no variant";
 
+/// The encoding of `None`.
+const NULL: u8 = 0xc0;
+
 /// A value, or a part of one.
 pub(super) struct Node<'a> {
     pub(super) role: Role,
@@ -44,7 +47,7 @@ pub(super) struct Entry<'a> {
 /// A change to one node of a tree.
 #[derive(Clone, Copy)]
 pub(super) enum Edit<'a> {
-    /// Adds an entry at the end of a map.
+    /// Adds an entry at the end of a map. Repeating this edit has no further effect.
     Add { map: &'a Node<'a>, entry: &'a Entry<'a> },
     /// Adds an entry at the start of a map.
     AddFirst { map: &'a Node<'a>, entry: &'a Entry<'a> },
@@ -56,8 +59,10 @@ pub(super) enum Edit<'a> {
     Reverse { list: &'a Node<'a> },
     /// Writes `new` in place of `old`.
     Replace { old: &'a Node<'a>, new: &'a Node<'a> },
-    /// Replaces a variant with one that no enum has.
+    /// Replaces a node with a variant that no enum has.
     Garble(&'a Node<'a>),
+    /// Replaces a node with `None`.
+    Clear(&'a Node<'a>),
 }
 
 impl<'a> Node<'a> {
@@ -172,6 +177,7 @@ impl<'a> Node<'a> {
             | Edit::AddFirst { map: node, .. }
             | Edit::AddTwice { map: node, .. }
             | Edit::Garble(node)
+            | Edit::Clear(node)
             | Edit::Remove { map: node, .. }
             | Edit::Reverse { list: node }
             | Edit::Replace { old: node, .. }) = edit;
@@ -188,15 +194,16 @@ impl<'a> Node<'a> {
 
     fn write(&self, edits: &BTreeMap<usize, Vec<Edit<'_>>>, out: &mut Vec<u8>) {
         let (mut first, mut last) = (Vec::new(), Vec::new());
-        let (mut removed, mut is_reversed) = (BTreeSet::new(), false);
+        let (mut added, mut removed, mut is_reversed) = (BTreeSet::new(), BTreeSet::new(), false);
         for edit in edits.get(&self.address()).into_iter().flatten() {
             match *edit {
                 Edit::Replace { new, .. } => return new.write(edits, out),
                 Edit::Garble(_) => return out.extend_from_slice(NO_VARIANT),
+                Edit::Clear(_) => return out.push(NULL),
                 Edit::AddFirst { entry, .. } => first.push(entry),
                 Edit::Remove { entry, .. } => _ = removed.insert(entry.name),
                 Edit::Reverse { .. } => is_reversed = true,
-                Edit::Add { entry, .. } => last.push(entry),
+                Edit::Add { entry, .. } => last.extend(added.insert(entry.key.address()).then_some(entry)),
                 Edit::AddTwice { entry, .. } => {
                     first.push(entry);
                     last.push(entry);
