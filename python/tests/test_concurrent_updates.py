@@ -9,6 +9,7 @@ import pytest
 
 from atomix_client import AsyncClient, Client, Fenced, NotDone, Unavailable, Unknown
 from atomix_client._core.loop import post
+from atomix_client._core.updates import ROUND_WRITES
 from tests.support.relay import Relay
 from tests.support.servers import WAIT, Dev
 from tests.support.tasks import until
@@ -69,6 +70,29 @@ async def test_each_caller_writes_with_its_own_ttl_and_fence(relay: Relay, path:
             Fenced,
         ]
         assert writes(relay) == 6 and 0 < (await names.ttl() or 0) <= 600
+
+
+async def test_a_burst_reads_only_once_in_each_round(relay: Relay, path: str) -> None:
+    async with AsyncClient(relay.url) as far:
+        names = [str(number) for number in range(2 * ROUND_WRITES)]
+        results = await outcomes(*map(far.value(path, Names).update, map(adding, names)))
+    assert results == [names[: count + 1] for count in range(len(names))]
+    reads = sum(request.startswith(b"GET /v1/values/") for request in relay.requests)
+    assert (reads, writes(relay)) == (2, len(names))
+
+
+async def test_a_caller_waits_as_long_as_the_line_advances(atomix: AsyncClient, dev: Dev, path: str) -> None:
+    def interfere(old: Names | None) -> Names:
+        if old != ["other"]:
+            other.value(path, Names).set(["other"])
+        return [*(old or []), "last"]
+
+    with Client(dev.url) as other:
+        async with AsyncClient(dev.url, timeout=3) as hasty:
+            slow = [adding("a", lambda: threading.Event().wait(0.2))] * 20
+            *earlier, last = await outcomes(*map(hasty.value(path, Names).update, [*slow, interfere]))
+    assert earlier == [["a"] * count for count in range(1, 21)]
+    assert last == ["other", "last"] == await atomix.value(path).get()
 
 
 async def test_one_callers_failure_leaves_the_others_alone(atomix: AsyncClient, path: str) -> None:

@@ -1,6 +1,7 @@
 """Passes work from an application thread to the I/O thread."""
 
 import asyncio
+import math
 from collections.abc import Callable, Coroutine, Generator
 from typing import Any, Generic, TypeVar
 
@@ -21,13 +22,20 @@ class Job(Generic[T]):
     """A coroutine that runs on the I/O thread, and is expected to finish within `timeout`.
 
     The caller also enforces the timeout, in case the I/O thread stalls. If the work hasn't finished by then,
-    `fallback` provides the result, or returns the exception to raise.
+    `fallback` provides the result, or returns the exception to raise. The timeout starts again at the time
+    that `last_progress` returns.
     """
 
     def __init__(
-        self, work: Coroutine[Any, Any, T], timeout: float, fallback: Callable[[], T | Exception]
+        self,
+        work: Coroutine[Any, Any, T],
+        timeout: float,
+        fallback: Callable[[], T | Exception],
+        last_progress: Callable[[], float] = lambda: -math.inf,
     ) -> None:
-        self.deadline = now() + timeout
+        self._created = now()
+        self._timeout = timeout
+        self._last_progress = last_progress
         self._work = work
         self._fallback = fallback
         self._task: asyncio.Task[T] | None = None
@@ -35,6 +43,10 @@ class Job(Generic[T]):
     def __await__(self) -> Generator[Any, None, T]:
         """Runs the work directly, for a caller that is already on the I/O thread."""
         return self._work.__await__()
+
+    @property
+    def deadline(self) -> float:
+        return max(self._created, self._last_progress()) + self._timeout
 
     @property
     def is_done(self) -> bool:

@@ -1,6 +1,7 @@
 """The requests of an `update`: a read, and a write that applies only if the entry hasn't changed since."""
 
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from typing import Any
 
 from .._errors import Fenced
@@ -40,8 +41,8 @@ class Replacement:
     async def read(self) -> Reply:
         return await self.transport.call(Request("GET", self._route, self._query, accept=("not-found",)))
 
-    async def write(self, old: Reply, new: Reply, check: Callable[[], None]) -> bool:
-        """Stores the value in `new`, or returns `False` if the entry has changed since `old` was read.
+    async def write(self, old: Reply, new: Reply, check: Callable[[], None]) -> Reply | None:
+        """Stores `new` and returns it with its version, or `None` if the entry has changed since `old`.
 
         `check` runs before each attempt, and raises an error to prevent it.
         """
@@ -50,7 +51,8 @@ class Replacement:
         keeps_ttl = old.is_ok and self._ttl_ms is None
         query = {**self._query, "ttl_ms": self._ttl_ms, "keep_ttl": keeps_ttl or None}
         request = Request("PUT", self._route, query, data, headers=headers, accept=("condition-failed",))
-        return (await self._send(request, check)).is_ok
+        reply = await self._send(request, check)
+        return replace(new, etag=str(reply.data["version"])) if reply.is_ok else None
 
     async def _send(self, request: Request, check: Callable[[], None]) -> Reply:
         protection = request.protection = Protection(self._link, request, self._scopes)

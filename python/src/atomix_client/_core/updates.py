@@ -1,11 +1,9 @@
 """Lets one client's concurrent `update` calls for the same entry take turns, so that they don't conflict.
 
-The callers wait in a line. In each round, the line reads the entry and offers it to one caller after another,
-until one of them has a value to write. Every function runs in its own caller's thread or asyncio task, where
-it has that caller's context. Every update is a write of its own, with a version and an event for watches.
-
-The line reads again after each write, although it knows the result. Otherwise, it would always be a request
-ahead of other clients, and their updates would starve.
+The callers wait in a line. In each round, the line reads the entry and offers it to one caller after another.
+After a write, the next caller gets the value that was written, and a write that fails ends the round. Every
+function runs in its own caller's thread or asyncio task, where it has that caller's context. Every update is
+a write of its own, with a version and an event for watches.
 """
 
 import asyncio
@@ -24,6 +22,8 @@ if TYPE_CHECKING:
 
 TURN_TIME = 1.0
 """Seconds after which a line stops waiting for a caller, whose event loop or function may be blocked."""
+ROUND_WRITES = 8
+"""The most writes in a round. A line that never read would stay ahead of other clients, and starve them."""
 
 
 class Turn:
@@ -35,6 +35,9 @@ class Turn:
         self.is_gone = False
         self.new: Reply | None = None
         """The value that the caller wants to store, if any."""
+        self.written: Reply | None = None
+        """That value with its version, once it is stored."""
+        self.has_timed_out = False
         self._updates = updates
         self._timeout = entry.transport.settings.timeout
         self._joined = now()
@@ -47,8 +50,16 @@ class Turn:
         self._settled = asyncio.Event()
 
     def join(self) -> Job[Reply]:
-        """Returns a job that waits for this caller's turn, and provides the value to change."""
-        return Job(self._join(), self._timeout, self._not_served)
+        """Returns a job that waits for this caller's turn, and provides the value to change.
+
+        The job only times out if the line stops advancing.
+        """
+        return Job(
+            self._join(),
+            self._timeout,
+            self._not_served,
+            lambda: self._line.advanced if self._line else -math.inf,
+        )
 
     def answer(self, new: Reply | None) -> Job[bool]:
         """Returns a job that passes on the caller's result, or `None` if it has nothing to store.
@@ -118,8 +129,11 @@ class Turn:
 
         assert isinstance(self._offer, Reply)
         try:
-            self._verdict = self.new is None or await self.entry.write(self._offer, self.new, check)
+            if self.new:
+                self.written = await self.entry.write(self._offer, self.new, check)
+            self._verdict = self.new is None or self.written is not None
         except Exception as error:
+            self.has_timed_out = isinstance(error, Unavailable | Unknown)
             self._verdict = False if isinstance(error, Conflict) else error
         self._settled.set()
 
@@ -128,9 +142,11 @@ class _Line:
     def __init__(self) -> None:
         self.waiting: dict[Turn, None] = {}
         self.last_read = -math.inf
+        self.advanced = -math.inf
+        """When the latest turn ended, not counting those whose writes timed out."""
 
     async def serve_round(self) -> None:
-        # Choose the callers first, because one that writes nothing must not get a read from before its call.
+        # Choose the callers first, because one that writes nothing must not get a value from before its call.
         turns = list(self.waiting)
         first = turns[0]
         try:
@@ -141,12 +157,20 @@ class _Line:
                 turn.offer(error if turn is first else copy.copy(error))
             return
         self.last_read = now()
+        writes = 0
         for turn in turns:
             self.waiting.pop(turn, None)
-            if not turn.is_gone and await turn.ask(value):
+            if turn.is_gone:
+                continue
+            if await turn.ask(value):
                 await turn.finish()
+            if not turn.has_timed_out:
+                self.advanced = now()
             if turn.new:
-                return
+                writes += 1
+                if not turn.written or writes == ROUND_WRITES:
+                    return
+                value = turn.written
 
 
 class Updates:

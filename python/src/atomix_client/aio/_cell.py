@@ -57,7 +57,7 @@ class Cell(Generic[V]):
         entry = Replacement(
             link, self.route, path, self.query, ttl_ms=limit("ttl", ttl), fence=self.handle._fence()
         )
-        deadline = now() + link.settings.timeout
+        deadline = math.inf
         pauses = backoff()
         is_retry = False
         with TimedCall(self.route):
@@ -68,6 +68,8 @@ class Cell(Generic[V]):
                         return result[0]
                 finally:
                     turn.leave()
+                # Count from the first conflict, because the caller may have waited in a long line.
+                deadline = min(deadline, now() + link.settings.timeout)
                 if now() > deadline:
                     raise self._conflict()
                 is_retry = True
