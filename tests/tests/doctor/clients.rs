@@ -6,6 +6,7 @@ use std::time::Duration;
 use atomix::doctor::Severity::Warning;
 use atomix::doctor::Subject;
 use atomix::{Atomix, Limit, QueueSettings, Revocation};
+use atomix_testkit::loopback::started;
 use tokio::task::JoinSet;
 
 use super::Test;
@@ -101,9 +102,9 @@ async fn a_long_wait_names_the_holder_and_its_remedy_ends_it() -> Test {
     let _leader = holder.election("/election").await?.on_election().await?;
     let _standby = waiter.election("/election").await?.on_election().await?;
     let idle = waiter.task_queue::<u32>("/idle", QueueSettings::default()).await?;
-    let _taking = idle.take();
+    let _taking = started(idle.take());
     let guard = holder.lock("/jobs/nightly").await?.lock().await?;
-    let locking = waiter.lock("/jobs/nightly").await?.lock();
+    let locking = started(waiter.lock("/jobs/nightly").await?.lock());
     let long = (Warning, Subject::LongWait);
     let report = report_of(&doctor, &[long]).await;
     let token = u64::from(guard.token());

@@ -8,6 +8,7 @@ use std::time::Duration;
 use atomix::resource::FAILING;
 use atomix::shards::{HandlerResult, Shard};
 use atomix::{Atomix, QueueSettings};
+use atomix_testkit::loopback::started;
 use tokio::time::{sleep, timeout};
 
 use super::Test;
@@ -46,7 +47,7 @@ async fn a_worker_that_leaves_a_last_attempt_to_another() -> Test {
     for _ in 0..3 {
         at_broken.take().await?.fail("wrong password").await?;
     }
-    let _asking = at_broken.take();
+    let _asking = started(at_broken.take());
     sleep(5 * SECOND).await;
     assert_listed(&busy, "another worker").await
 }

@@ -11,7 +11,7 @@ use atomix::resource::{
     Apply, Handle, Resource, ResourceHandle, Sequence, Sharing, management, open, operations, serve_grants,
 };
 use atomix::*;
-use atomix_testkit::loopback::{Loopback, ready};
+use atomix_testkit::loopback::{Loopback, ready, started};
 use serde::{Deserialize, Serialize};
 
 /// A resource that `#[resource]` writes. It knows nothing of fencing.
@@ -278,7 +278,7 @@ fn the_token_of_an_expired_session_is_refused_once_the_waiter_has_the_lock() {
     let loopback = Loopback::new(registry());
     let (paused, session) = (loopback.session(), loopback.session());
     let guard = lock(&paused);
-    let waiting = opened::<DistributedLock>(&session, "/lock").lock();
+    let waiting = started(opened::<DistributedLock>(&session, "/lock").lock());
     loopback.expire(paused.id());
     let earlier = guard.fencing_token();
     let later = ready(waiting).expect("granted");

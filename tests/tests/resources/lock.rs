@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use atomix::{ClientId, Cluster, Deleted, DistributedMap, Error, ResourceError};
+use atomix_testkit::loopback::started;
 use atomix_tests::ClusterExt as _;
 use tokio::runtime::Builder;
 use tokio::task::spawn_blocking;
@@ -15,7 +16,7 @@ async fn a_waiter_gets_its_grant_from_the_next_leader() {
     let held = first.lock("/lock").await.unwrap();
     let wanted = second.lock("/lock").await.unwrap();
     let guard = held.lock().await.unwrap();
-    let waiting = wanted.lock();
+    let waiting = started(wanted.lock());
     let leader = cluster.leader().await.expect("a leader");
     cluster.stop(leader).await.expect("the server had not failed");
     // Only the waiter's own query comes after its request.

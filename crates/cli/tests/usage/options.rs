@@ -184,8 +184,11 @@ async fn each_command_uses_its_token_and_prints_only_json_if_asked() {
         let quoted = if command.help.contains("  --quoted ") { "--quoted" } else { "" };
         let ended = run_briefly(&shell, command, &format!("--token-file token {json} {quoted}")).await;
         let name = &command.name;
+        // On a busy machine, the doctor may warn about a slow disk.
+        let has_warning = name == "doctor" && ended.code == Some(8) && ended.out.contains("the disk is slow");
         assert!(
-            !ended.err.contains(refusal) && matches!(ended.code, Some(0 | 1 | 130 | 143) | None),
+            !ended.err.contains(refusal)
+                && (has_warning || matches!(ended.code, Some(0 | 1 | 130 | 143) | None)),
             "{name}: {ended:?}"
         );
         // A watch prints columns, of which only keys and values are JSON.

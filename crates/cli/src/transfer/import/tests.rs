@@ -97,6 +97,7 @@ async fn l33_an_import_enlarges_the_ids_of_other_applications_only_on_request() 
         import_from(&atomix, RESTORED, options).await.unwrap();
         assert!(token(&atomix).await > RESTORED);
         // The IDs are already large, so another skip harms nobody.
+        let atomix = cluster.client().await.unwrap();
         atomix.long("/later").await.unwrap().set(1).await.unwrap();
         import_from(&atomix, RESTORED + FAR, &[]).await.unwrap();
         assert!(atomix.ids("/ids").await.unwrap().next_id().await.unwrap() > (RESTORED + FAR) << 12);

@@ -96,7 +96,10 @@ impl Model {
 
     fn compare_state<S: Subject>(&self, state: &State<S>, client: &Client<S>) {
         let requests = self.granted.len() + self.waiting.len();
-        assert_eq!(state.size(), StateSize::of_requests(requests));
+        let (size, expected) = (state.size(), StateSize::of_requests(requests));
+        assert_eq!((size.entries, size.bytes), (expected.entries, expected.bytes));
+        // The holders also take a node of their tree.
+        assert_eq!(size.memory.cmp(&expected.memory), self.granted.len().cmp(&0));
         assert!(requests == 0 || !state.0.is_idle());
         assert_eq!(state.0.held_tokens().map(|tokens| tokens.len()), Some(self.granted.len()));
         let own =

@@ -258,7 +258,9 @@ impl Contact<'_> {
         let mut states = self.session.states();
         while states.wait_for(|state| *state != SessionState::Connected).await.is_ok() {
             let returns = async { states.wait_for(|state| *state == SessionState::Connected).await.is_ok() };
-            if timeout(max_wait, returns).await != Ok(true) {
+            // The gateway's session is also suspended during the waiting period after a restore (S13).
+            let waiting_period = self.session.settled_at().since(self.session.now());
+            if timeout(waiting_period + max_wait, returns).await != Ok(true) {
                 return;
             }
         }

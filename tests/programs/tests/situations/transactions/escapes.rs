@@ -74,7 +74,7 @@ async fn a_write_that_nobody_awaits_fails_the_transaction() -> Result {
         refusal(plain.await),
         "not done: this write to /map is inside a transaction's closure but isn't part of that transaction, \
          so it would take effect even if the transaction failed; use `within`, or move the write out of the \
-         closure"
+         closure; a write through a different client is allowed after the first `within`"
     );
     let nested = Transaction::run(|txn| {
         map.within(&txn).put("b", &1);
