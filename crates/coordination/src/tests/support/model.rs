@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::register::loopback;
 use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict, Wait};
-use atomix_resource::{Operation, Registry, Sequence, SessionId, StateSize};
+use atomix_resource::{Caller, Index, Operation, Registry, Sequence, SessionId, StateSize, memory};
 use test_histories::{Client, State, Step};
 
 /// Draws how long a request waits.
@@ -96,10 +96,9 @@ impl Model {
 
     fn compare_state<S: Subject>(&self, state: &State<S>, client: &Client<S>) {
         let requests = self.granted.len() + self.waiting.len();
-        let (size, expected) = (state.size(), StateSize::of_requests(requests));
-        assert_eq!((size.entries, size.bytes), (expected.entries, expected.bytes));
-        // The holders also take a node of their tree.
-        assert_eq!(size.memory.cmp(&expected.memory), self.granted.len().cmp(&0));
+        let node = if self.granted.is_empty() { 0 } else { memory::node::<(Caller, (Index, u32))>() };
+        let expected = StateSize::of_requests(requests).with_memory(requests * memory::REQUEST + node);
+        assert_eq!(state.size(), expected);
         assert!(requests == 0 || !state.0.is_idle());
         assert_eq!(state.0.held_tokens().map(|tokens| tokens.len()), Some(self.granted.len()));
         let own =
