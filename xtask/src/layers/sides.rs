@@ -11,8 +11,8 @@ pub(super) const SOURCES: &str = "crates/resource/src/";
 /// Each folder, and the other modules that it may use. The re-exports at the root are not among them, because
 /// they would hide the side of an item.
 const FOLDERS: [(&str, &[&str]); 4] = [
-    // The macro `errors_doc!` has its only path at the root.
-    ("client", &["encoding", "error", "errors_doc", "state", "wire"]),
+    // The macros `effect_methods!` and `errors_doc!` have their only paths at the root.
+    ("client", &["effect_methods", "encoding", "error", "errors_doc", "state", "wire"]),
     ("server", &["encoding", "state", "wire"]),
     // A resource asks its `Context` whether a caller is absent or expelled.
     ("state", &["encoding", "error", "wire", "server::delegation::table", "server::revocation"]),

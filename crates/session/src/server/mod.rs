@@ -12,6 +12,7 @@ pub(crate) mod levels;
 pub mod liveness;
 pub(crate) mod participants;
 pub(crate) mod sizes;
+mod snapshot_source;
 pub(crate) mod stand_in;
 pub(crate) mod state_machine;
 pub mod table;

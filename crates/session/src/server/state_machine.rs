@@ -4,7 +4,7 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::io::{self, Read, Write};
+use std::io::Read;
 use std::panic::RefUnwindSafe;
 use std::time::Duration;
 
@@ -23,6 +23,7 @@ use crate::server::interventions::Intervention;
 use crate::server::levels::{EVENT_ROOM, KindLevel, Levels};
 use crate::server::participants::ResourceParticipants;
 use crate::server::sizes::Sizes;
+pub use crate::server::snapshot_source::SnapshotSource;
 use crate::server::stand_in::StandIn;
 use crate::server::tally::Tally;
 use crate::server::timers::{TimerId, Timers};
@@ -293,24 +294,6 @@ pub trait StateMachine: Send {
     #[doc(hidden)]
     fn after_entry(&mut self, _took: Duration) -> Option<Box<dyn Send>> {
         None
-    }
-}
-
-/// A captured state that another thread can write out as a snapshot.
-pub trait SnapshotSource: Send {
-    /// Writes the whole state to `out`.
-    ///
-    /// If writing fails, the caller may call this method again, and it must then write the same state from
-    /// the beginning.
-    ///
-    /// # Errors
-    /// Returns an error if writing to `out` fails.
-    fn write_to(&mut self, out: &mut dyn Write) -> io::Result<()>;
-}
-
-impl SnapshotSource for Bytes {
-    fn write_to(&mut self, out: &mut dyn Write) -> io::Result<()> {
-        out.write_all(self)
     }
 }
 

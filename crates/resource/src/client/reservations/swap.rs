@@ -8,9 +8,14 @@ use futures_util::FutureExt;
 use super::Updates;
 use super::exchange::ConditionalWrite;
 use crate::client::handle::Handle;
+use crate::client::transaction::Transaction;
+use crate::client::transaction::error::TransactionError;
 use crate::client::transaction::scope::Scope;
-use crate::fencing::{Fenceable, Fenced, FencingToken};
-use crate::{Apply, Resource, ResourceError, Transaction, TransactionError};
+use crate::error::ResourceError;
+use crate::state::fencing::{Fenceable, Fenced};
+use crate::state::operation::Apply;
+use crate::state::resource::Resource;
+use crate::wire::fencing::FencingToken;
 
 impl Updates {
     /// Immediately submits `swap`, which is a command that compares a value and replaces it.

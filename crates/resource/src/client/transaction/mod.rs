@@ -18,6 +18,7 @@ pub(crate) mod rewrites;
 mod running;
 pub(crate) mod scope;
 pub(super) mod targets;
+mod within;
 
 use std::fmt;
 

@@ -18,6 +18,7 @@ use super::read::Read;
 use super::reads::Key;
 use super::rewrites::Rewrites;
 use super::targets::Target;
+pub use super::within::Within;
 use crate::client::fencing::FOREIGN_GUARD;
 use crate::client::generated::ExplainReply;
 use crate::client::handle::Handle;
@@ -47,20 +48,6 @@ type Decode<T> = fn(&[u8]) -> Result<T, EncodingError>;
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct EffectId(usize);
-
-/// A handle that can take part in transactions.
-///
-/// The [`#[resource]`](crate::resource) attribute implements this trait for the handle that it generates.
-pub trait Within {
-    /// The type that provides the handle's transactional methods.
-    type Scope<'a>
-    where
-        Self: 'a;
-
-    /// Returns a scope whose methods add this resource's reads, conditions and writes to `transaction`.
-    #[must_use]
-    fn within<'a>(&'a self, transaction: &'a Transaction) -> Self::Scope<'a>;
-}
 
 /// Adds reads, conditions and writes for one resource to a transaction.
 ///
