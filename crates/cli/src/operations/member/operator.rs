@@ -111,9 +111,7 @@ impl Operator {
     }
 
     /// Rejects a new server whose version is too old for the features that the cluster uses. Such a server
-    /// would also detect this itself and stop.
-    ///
-    /// The check passes if either server doesn't respond, because later steps will report that.
+    /// also detects this itself and stops, so the check fails if the new server no longer responds.
     pub(super) async fn check_version(&self, address: &str, view: &View) -> Result {
         let counter = async |transport: Arc<dyn Transport>, address: &str, wanted: &str| {
             let counters =
@@ -125,6 +123,9 @@ impl Operator {
             counter(without_token, address, "version_number"),
             counter(self.with_relays.clone(), view.status.client_address.as_str(), "needed_version_number"),
         );
+        if numbers.0.is_none() {
+            self.status_of_newcomer(address).await?;
+        }
         if let (Some(version), Some(needed)) = numbers
             && version < needed
         {
