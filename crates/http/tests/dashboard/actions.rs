@@ -114,7 +114,7 @@ async fn a_group_shows_the_data_of_its_members_and_the_dead_ones() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs chromium and chromedriver"]
-async fn a_revocation_names_every_shard_that_it_takes_and_only_the_dashboard_is_called_that() {
+async fn a_revocation_names_every_grant_that_it_takes_and_only_the_dashboard_is_called_that() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let shards = atomix.shards::<u8>("/orders", 3).await.unwrap();
     // The handlers don't stop, so the page keeps showing which shards were revoked.
@@ -132,8 +132,16 @@ async fn a_revocation_names_every_shard_that_it_takes_and_only_the_dashboard_is_
     let token = "(button) => Number(button.closest('tr').querySelector('[data-label^=Fencing]').textContent)";
     let by_token = format!("const token = {token}; all('{REVOKE}').sort((a, b) => token(a) - token(b))");
     browser.run(&format!("{by_token}[1].click()")).await;
-    browser.until("shows('Revoke this shard and 1 other?') && shows('Also revokedshard')").await;
-    browser.confirm("Revoked the shard and 1 other").await;
-    browser.until(&format!("{}.length === 2", row("revoked"))).await;
+    browser.until("shows('Revoke this shard?') && !shows('Also revoked')").await;
+    browser.confirm("Revoked the shard of").await;
+    browser.until(&format!("{}.length === 1", row("revoked"))).await;
+
+    // A semaphore also takes the holder's earlier permits.
+    let slots = atomix.semaphore("/slots", 2).await.unwrap();
+    let _permits = (slots.acquire(1).await.unwrap(), slots.acquire(1).await.unwrap());
+    browser.until(&format!("all('{REVOKE}').length === 4")).await;
+    browser.run(&format!("{{ {by_token}[3].click() }}")).await;
+    browser.until("shows('Revoke this permit and 1 other?') && shows('Also revoked')").await;
+    browser.confirm("Revoked the permit and 1 other").await;
     browser.close(&[]).await;
 }

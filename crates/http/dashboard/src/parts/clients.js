@@ -79,10 +79,12 @@ function isRevocable({ role, kind, token, revoked }) {
 function askToRevoke(grant, participants) {
   const { path, kind, detail, token, session, client } = grant;
   const noun = REVOCABLE.get(kind) ?? kind;
-  // The cluster revokes all of the session's grants at this path, up to the given fencing token.
+  // The cluster revokes all of the session's grants at this path, up to the given fencing token. Shards are
+  // the exception.
+  const isShard = kind === "shards";
   /** @param {Participant} other */
   const isIncluded = (other) =>
-    other.path === path && other.session === session && (other.token ?? Infinity) <= (token ?? 0);
+    !isShard && other.path === path && other.session === session && (other.token ?? Infinity) <= (token ?? 0);
   const others = participants.filter((other) => other !== grant && isRevocable(other) && isIncluded(other));
   const names = others.slice(0, NAMED).map((other) => visible(other.detail));
   if (others.length > NAMED) names.push(`and ${others.length - NAMED} more`);
@@ -94,6 +96,9 @@ function askToRevoke(grant, participants) {
       `acquire the ${noun} once the holder releases it or its validity period ends.`
     : `A connected holder is notified immediately. The next client can acquire the ${noun} once the holder ` +
       "releases it. If the holder doesn't, the cluster closes its session.";
+  const extent = isShard
+    ? "The member keeps its other shards, unless an upgrade from 0.2.0 is unfinished."
+    : "The holder also loses anything that it acquired earlier from this resource.";
   confirm({
     title: `Revoke this ${noun}${more}?`,
     subject: [
@@ -103,7 +108,7 @@ function askToRevoke(grant, participants) {
       ["Session", session],
       ...clientFacts(client),
     ],
-    consequence: `${handover} The holder also loses anything that it acquired earlier from this resource.`,
+    consequence: `${handover} ${extent}`,
     permission: "manage",
     verb: "Revoke",
     run: async () => {
