@@ -206,7 +206,17 @@ fn with_sorted_maps(transcript: &str) -> Vec<&str> {
 
 fn is_extended(expected: &str, found: &str) -> bool {
     let json = |line: &str| serde_json::from_str(line.strip_prefix(EXTENSIBLE)?).ok();
-    json(expected).zip(json(found)).is_some_and(|(expected, found)| contains(&found, &expected))
+    json(expected)
+        .zip(json(found))
+        .is_some_and(|(expected, found)| contains(&found, &with_quoted_id(expected)))
+}
+
+/// Releases up to 0.2.0 printed a task's ID as a number, even if a JSON parser would round it.
+fn with_quoted_id(mut line: Value) -> Value {
+    if let Some(id) = line.get_mut("id").filter(|id| id.as_u64().is_some_and(|id| id >= 1 << 53)) {
+        *id = id.to_string().into();
+    }
+    line
 }
 
 /// Returns whether two values are equal but for further fields of `found`, at any depth.
