@@ -1,8 +1,9 @@
-"""Errors name keys, fields and types, but never quote a value."""
+"""Errors name keys, fields and types, but never quote a value. A secret is never stored as its mask."""
 
 import enum
 import pickle
 import traceback
+from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import date
 from decimal import Decimal
@@ -51,6 +52,33 @@ class Wallet(pydantic.BaseModel):
     @classmethod
     def reject(cls, pin: str) -> str:
         raise ValueError(pin)
+
+
+class Pin(pydantic.Secret[int]):
+    def _display(self) -> str:
+        return "####"
+
+
+class Partner(pydantic.BaseModel, extra="allow"):
+    key: pydantic.SecretStr | None = None
+    blob: pydantic.SecretBytes | None = None
+    pin: Pin | None = None
+    other: Any = None
+    hidden: pydantic.SecretStr | None = pydantic.Field(default=None, exclude=True)
+
+
+class Revealing(pydantic.BaseModel):
+    key: pydantic.SecretStr
+    note: str = ""
+
+    @pydantic.field_serializer("key", when_used="json")
+    def reveal(self, key: pydantic.SecretStr) -> str:
+        return key.get_secret_value()
+
+
+@dataclass
+class Contract:
+    partner: Partner
 
 
 def everything_in(error: BaseException) -> str:
@@ -106,3 +134,39 @@ def test_each_way_to_read_names_the_key(atomix: Client, path: str) -> None:
     with pytest.raises(ValueError, match="surrogate") as invalid:
         atomix.map(path).put("acme", f"{SECRET}\ud800")
     assert SECRET not in everything_in(invalid.value)
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        Partner(key=pydantic.SecretStr(SECRET)),
+        Partner(blob=pydantic.SecretBytes(SECRET.encode())),
+        Partner(pin=Pin(1234)),
+        Partner(other={"keys": [pydantic.SecretStr(SECRET)]}),
+        Partner(other=Contract(Partner(key=pydantic.SecretStr(SECRET)))),
+        Partner.model_validate({"extra": pydantic.SecretStr(SECRET)}),
+        pydantic.RootModel[pydantic.SecretStr](pydantic.SecretStr(SECRET)),
+        {"contracts": [Contract(Partner(key=pydantic.SecretStr(SECRET)))]},
+    ],
+)
+def test_a_masked_secret_is_not_written(atomix: Client, path: str, value: Any) -> None:
+    writes: list[Callable[[], object]] = [
+        lambda: atomix.map(path).put("a", value),
+        lambda: atomix.map(path).update("a", lambda _: value),
+        lambda: atomix.map(path).within(atomix.transaction()).put("a", value),
+        lambda: atomix.task_queue(path).submit(value),
+        lambda: atomix.topic(path).publish(value),
+    ]
+    for write in writes:
+        with pytest.raises(TypeError, match="field_serializer") as error:
+            write()
+        assert SECRET not in everything_in(error.value)
+
+
+def test_a_secret_that_is_not_masked_is_written() -> None:
+    secret, stars = pydantic.SecretStr(SECRET), "*" * 20
+    for kind in (None, Revealing):
+        assert codec_of(kind).encode(Revealing(key=secret, note=stars)) == {"key": SECRET, "note": stars}
+    assert codec_of(None).encode(Partner(key=pydantic.SecretStr(""), hidden=secret))["key"] == ""
+    plain: Any = {"partner": {"key": SECRET}}
+    assert codec_of(Contract).encode(plain) == plain

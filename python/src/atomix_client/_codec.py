@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeAlias
 
 from ._annotations import choices, is_union, reachable
 from ._decoding import typed
-from ._encoding import plain
+from ._encoding import outline, plain
 from ._errors import Undecodable
 from ._misfit import Misfit, misfit_of
 from ._round_trip import SCALARS, first_change
@@ -153,7 +153,7 @@ def _plain_parts(sent: Any, got: Any) -> list[tuple[Any, Any]] | None:
     if type(sent) in (list, tuple) and isinstance(got, set | frozenset | bytes):
         is_plain = all(type(item) in SCALARS for item in sent)
         return [] if is_plain and len(sent) == len(got) else None
-    if type(sent) is dict and isinstance(fields := plain(got), dict) and sent.keys() <= fields.keys():
+    if type(sent) is dict and isinstance(fields := outline(got), dict) and sent.keys() <= fields.keys():
         return [(item, getattr(got, name, fields[name])) for name, item in sent.items()]
     return None
 

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 from uuid import UUID
 
+from ._masking import has_masked_secret
 from ._round_trip import SCALARS
 from ._tagged import dumps
 
@@ -30,7 +31,13 @@ def plain(value: Any, owners: tuple[Any, ...] | None = None) -> Any:
     if isinstance(value, bytes | bytearray | memoryview):
         return bytes(value)
     if hasattr(value, "model_dump"):
-        return _model(value)
+        data = _model(value)
+        if has_masked_secret(value, data):
+            raise TypeError(
+                f"a secret in {type(value).__name__} would be read back as asterisks: give its field a "
+                "`field_serializer` that calls `get_secret_value`, or pass a Codec to the handle"
+            )
+        return data
     if dataclasses.is_dataclass(value):
         return _dataclass(value, owners)
     if isinstance(value, Mapping):
@@ -65,6 +72,15 @@ def name_of(key: Any) -> str:
 
 def _order(data: Any) -> str:
     return json.dumps(data, separators=(",", ":"), ensure_ascii=False, default=list)
+
+
+def outline(value: Any) -> Any:
+    """Like `plain`, but only for finding out which fields a value has. Their content may be wrong."""
+    if hasattr(value, "model_dump"):
+        return _model(value)
+    if dataclasses.is_dataclass(value):
+        return dict.fromkeys(field.name for field in dataclasses.fields(value) if field.init)
+    return plain(value)
 
 
 def _model(value: Any) -> Any:
