@@ -42,6 +42,8 @@ def serve(stack: ExitStack, answers: list[bytes], host: str = "127.0.0.1") -> tu
         b"HTTP/1.1 103 Early Hints\r\n\r\n" + WHOLE,
         WHOLE + WHOLE.replace(b"17", b"18"),
         WHOLE + b"junk",
+        *[HEAD + b"Policy: a," + end + b"  b\r\nContent-Length: 2\r\n\r\n17" for end in (b"\r\n", b"\n")],
+        WHOLE.replace(b"Form: ", b"Form:\r\n\t"),
         HEAD + b"Empty:\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n17\r\n0\r\nContent-Type: text/html\r\n\r\n",
     ],
 )
@@ -60,6 +62,8 @@ def test_each_framing_is_read_and_answers_never_mix(stack: ExitStack, first: byt
         WHOLE[:-1],
         WHOLE.replace(b"json", b"xml"),
         HEAD + b"Transfer-Encoding: chunked\r\n\r\n1\r\n1\r\n",
+        HEAD + b"Content-Length: 1\r\nContent-Length: 2\r\n\r\n17",
+        HEAD + b"Content-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n17\r\n0\r\n\r\n",
         b"HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: other\r\n\r\n" + WHOLE,
         pytest.param(HEAD + b"Padding: x\r\n" * 50_000 + b"\r\n17", id="huge head"),
     ],

@@ -20,6 +20,9 @@ class ResponseReader:
         self.keeps_alive = False
         self._head_bytes = 0
         self._parser = HttpResponseParser(self)
+        # A client must accept a header that is folded over several lines (RFC 9112, section 5.2), and nginx
+        # ends such lines with a bare LF. The other leniencies could make one response run into the next.
+        self._parser.set_dangerous_leniencies(lenient_headers=True, lenient_optional_cr_before_lf=True)
 
     def expect_next(self) -> None:
         self.has_head = self.is_complete = False
@@ -50,7 +53,7 @@ class ResponseReader:
     def on_header(self, name: bytes, value: bytes) -> None:
         # The parser also reports trailers, which follow the body.
         if not self.has_head:
-            self.headers[name.lower()] = value.rstrip()
+            self.headers[name.lower()] = value.strip()
 
     def on_headers_complete(self) -> None:
         # Skip informational responses, such as 103 Early Hints.
