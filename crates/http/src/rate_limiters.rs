@@ -146,7 +146,8 @@ async fn acquire_rate_limit(
     parts: Parts,
 ) -> Result<Response> {
     let (rate, cost) = params.rate_and_cost()?;
-    let wait = Duration::from_millis(params.wait_ms.unwrap_or(0)).min(MAX_WAIT);
+    let wanted_wait = Duration::from_millis(params.wait_ms.unwrap_or(0)).min(MAX_WAIT);
+    let wait = if caller.full_share.is_some() { Duration::ZERO } else { wanted_wait };
     // A key contains no spaces, so two callers can't produce the same ID.
     let id = optional_key(&parts)?.map(|key| format!("{key} {}", caller.identity()));
     let acquire = |limiter: DistributedRateLimiter| {
@@ -168,7 +169,12 @@ async fn acquire_rate_limit(
         result = stopped => result,
     };
     match result {
-        Ok(decision) => Ok(Json(RateDecision::from(decision)).into_response()),
+        Ok(decision) => {
+            if !decision.is_permitted() && decision.retry_after() <= wanted_wait {
+                caller.check_may_wait()?;
+            }
+            Ok(Json(RateDecision::from(decision)).into_response())
+        }
         Err(problem) if id.is_some() => Ok(undecided(problem)),
         Err(problem) => Err(problem),
     }

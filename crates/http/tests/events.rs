@@ -147,6 +147,32 @@ async fn every_end_event_keeps_the_readers_last_id() {
     keeps_id(stopped).await;
 }
 
+/// Checks each route that can wait, at a server that has no capacity for another wait.
+async fn check_that_only_waits_are_rejected(caller: &Http) {
+    let ask = async |method, route: &str| caller.send(method, &format!("/v1/{route}wait_ms=30000"), "").await;
+    for route in ["locks/holder/free?", "elections/leader/e?", "semaphores/holder/s?permits=1&"] {
+        ask("PUT", route).await.ok();
+    }
+    let acquire = "rate-limiters/acquire/r?key=k&limit=1&period_ms=3600000&";
+    assert_eq!(ask("POST", acquire).await.ok()["permitted"], true);
+    // This call's turn is too far away for it to wait.
+    assert_eq!(ask("POST", acquire).await.ok()["permitted"], false);
+    let rejected = caller.post(&format!("/v1/{acquire}wait_ms=3600000"), "").await;
+    assert_eq!(rejected.problem(), (429, "limit"));
+
+    let worker = caller.with("idempotency-key", "k");
+    let take = async || worker.post("/v1/tasks/take/q?wait_ms=30000", "").await;
+    assert_eq!(take().await.problem(), (429, "limit"));
+    let id = caller.post("/v1/tasks/submit/q?keep_outcome=true", 1).await.ok()["id"].clone();
+    let outcome = format!("tasks/outcome/q?id={id}&");
+    assert_eq!(ask("GET", &outcome).await.problem(), (429, "limit"));
+    // The rejection used up neither the key nor an attempt.
+    let task = take().await.ok();
+    assert_eq!(task["attempt"], 1);
+    caller.post(&format!("/v1/tasks/done/q?grant={}", task["grant"]), "").await.ok();
+    assert_eq!(ask("GET", &outcome).await.ok()["outcome"], "done");
+}
+
 #[tokio::test]
 async fn streams_and_waiting_requests_leave_capacity_for_renewals() {
     let world = World::new(1).await;
@@ -171,6 +197,7 @@ async fn streams_and_waiting_requests_leave_capacity_for_renewals() {
     let (rejected, _, waiting) = select_all([wait(first), wait(second)]).await;
     assert_eq!(rejected.problem(), (429, "limit"));
     holder.put("/v1/sessions/current", "").await.ok();
+    check_that_only_waits_are_rejected(&holder).await;
     holder.delete("/v1/sessions/current").await.ok();
     select_all(waiting).await.0.ok();
 
@@ -178,6 +205,16 @@ async fn streams_and_waiting_requests_leave_capacity_for_renewals() {
     let reopened =
         async { while http.begin("GET", "/v1/topics/events/t", "".into()).await.status() != 200 {} };
     tokio::time::timeout(std::time::Duration::from_secs(60), reopened).await.expect("a place is free again");
+}
+
+#[tokio::test(start_paused = true)]
+async fn streams_and_reads_name_their_cluster() {
+    let world = World::new(1).await;
+    let stream = world.http.begin("GET", "/v1/maps/events/m", "".into()).await;
+    let read = world.other_gateway().await.get("/v1/maps/entry/m?key=absent").await;
+    let status = world.http.get("/v1/cluster/status").await.ok();
+    assert_eq!(stream.headers()["atomix-cluster"], read.header("atomix-cluster"));
+    assert_eq!(status["cluster"], read.header("atomix-cluster"));
 }
 
 #[tokio::test(start_paused = true)]

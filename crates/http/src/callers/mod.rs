@@ -18,6 +18,7 @@ use atomix::overview::Introduction;
 use atomix::resource::idempotency::{Keyable, KeyedRequest};
 use atomix::{AtomixBuilder, Transport};
 use axum::extract::FromRequestParts;
+use axum::http::HeaderValue;
 use axum::http::request::Parts;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
@@ -30,6 +31,7 @@ use crate::Limits;
 use crate::gateway::Shared;
 use crate::operators::Survey;
 use crate::problem::{Code, Problem, Result};
+use crate::request::long_requests::Share;
 
 /// How long the gateway trusts a check of a caller's credentials if the caller has no connected client.
 const ADMISSION: Duration = Duration::from_secs(2);
@@ -46,11 +48,19 @@ const SWEEP: Duration = Duration::from_secs(1);
 pub(crate) struct Callers {
     pool: Pool<CallerState>,
     sweeper: Once,
+    cluster: Mutex<Option<HeaderValue>>,
 }
 
 impl Callers {
     pub(crate) fn new(limits: &Limits) -> Self {
-        Callers { pool: Pool::new(limits.callers, limits.operation_time), sweeper: Once::new() }
+        let pool = Pool::new(limits.callers, limits.operation_time);
+        Callers { pool, sweeper: Once::new(), cluster: Mutex::default() }
+    }
+
+    /// Returns the ID of the cluster that a caller's client last connected to. A client never moves to
+    /// another cluster, but the gateway replaces a client whose cluster is gone.
+    pub(crate) fn cluster(&self) -> Option<HeaderValue> {
+        self.cluster.lock().clone()
     }
 }
 
@@ -77,6 +87,8 @@ pub(crate) struct Caller {
     is_dashboard: bool,
     /// Set if the request is a write with an idempotency key.
     pub(crate) keyed: Option<KeyedRequest>,
+    /// Set if the request must not wait, because this share of the server's request limit is used up.
+    pub(crate) full_share: Option<Arc<Share>>,
     known: Arc<CallerState>,
 }
 
@@ -103,7 +115,7 @@ impl Caller {
             shared.callers.pool.remove(&guest);
             return Err(problem);
         }
-        let caller = Caller { shared, address, source, is_dashboard, keyed: None, known };
+        let caller = Caller { shared, address, source, is_dashboard, keyed: None, full_share: None, known };
         if let Some(source) = source
             && !is_dashboard
             && caller.known.sources.count(source)
@@ -115,6 +127,11 @@ impl Caller {
             tokio::spawn(async move { caller.connected(&place, Some(source), LABEL).await.is_ok() });
         }
         Ok(caller)
+    }
+
+    /// Fails if the server has no capacity for this request to wait.
+    pub(crate) fn check_may_wait(&self) -> Result<()> {
+        self.full_share.as_ref().map_or(Ok(()), |share| Err(share.refuse()))
     }
 
     /// Returns a key that identifies the caller's token or certificate. The key contains the token, so you
@@ -198,7 +215,11 @@ impl Caller {
             reported.host = source.map(Source::describe).unwrap_or_default();
             let builder = self.builder()?.on_behalf_of(&reported).label(label);
             let atomix = builder.connect(self.shared.reception.servers()).await;
-            Ok(Client::new(atomix.map_err(|error| Problem::from(error).of_read())?))
+            let atomix = atomix.map_err(|error| Problem::from(error).of_read())?;
+            if let Some(cluster) = atomix.session().await.ok().and_then(|session| session.cluster()) {
+                *self.shared.callers.cluster.lock() = HeaderValue::try_from(cluster.to_string()).ok();
+            }
+            Ok(Client::new(atomix))
         };
         place.get(self.shared.limits.operation_time, connect).await.map_err(|Refusal(problem)| problem)
     }

@@ -96,6 +96,9 @@ async fn take(
 ) -> Result<Response, Rejection> {
     let taken = request.acquire(path, &wanted, None, wait.wait_ms).await.map_err(Rejection::of_request)?;
     let Some(mut grant) = taken else { return Ok(StatusCode::NO_CONTENT.into_response()) };
+    if let (Some(task), Some(attempt)) = (grant.task, grant.attempt) {
+        grant.is_suspect = request.is_suspect(path, Index(task.0), attempt).await;
+    }
     if wants_timing && let Some(token) = &grant.token {
         grant.waited_ms = request.waited_ms(path, Index(token.0)).await;
     }

@@ -89,7 +89,7 @@ async fn get_task_outcome(
             Some(Tracking::Ended(Outcome::Dead)) => break Stage::Dead,
             Some(Tracking::Ended(_)) => break Stage::Removed,
             Some(Tracking::Pending) if left.is_zero() => break Stage::Pending,
-            Some(Tracking::Pending) => {}
+            Some(Tracking::Pending) => caller.check_may_wait()?,
         }
         if timeout(pause.min(left), is_stopping.wait_for(|is_stopping| *is_stopping)).await.is_ok() {
             return Err(Problem::stopping());

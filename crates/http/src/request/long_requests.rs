@@ -2,6 +2,9 @@
 //!
 //! Without this limit, event streams and long polls could crowd out session renewals, and their callers would
 //! lose their locks.
+//!
+//! A request for a lock, a task or the like only becomes long if it has to wait. At the limit, the gateway
+//! therefore still tries it once, and rejects it only if it can't succeed immediately.
 
 use std::sync::Arc;
 
@@ -13,18 +16,32 @@ use metrics::Counter;
 use serde::Deserialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::callers::Caller;
 use crate::problem::{Code, Problem, Result};
+
+/// The routes whose handlers call [`Caller::check_may_wait`] before they wait.
+const CHECKING_ROUTES: [&str; 7] = [
+    "/v1/elections/leader/",
+    "/v1/locks/holder/",
+    "/v1/queues/take/",
+    "/v1/rate-limiters/acquire/",
+    "/v1/semaphores/holder/",
+    "/v1/tasks/outcome/",
+    "/v1/tasks/take/",
+];
 
 /// The shares of a server's request limit that long requests may use. The server adds this value to the
 /// extensions of each request.
 pub(crate) struct LongRequests {
-    streams: Share,
+    streams: Arc<Share>,
     /// The share for streams and long polls together. It is larger, so that streams can't lock out the callers
     /// that wait for a lock or a task.
-    all: Share,
+    all: Arc<Share>,
 }
 
-struct Share {
+pub(crate) struct Share {
+    /// Describes the requests that use this share.
+    what: &'static str,
     free: Arc<Semaphore>,
     max: usize,
     refusals: Counter,
@@ -32,21 +49,24 @@ struct Share {
 
 impl Share {
     /// Returns the share that leaves `1 / part` of `max_requests` to other requests.
-    fn leaving(part: usize, max_requests: usize, refusals: Counter) -> Self {
+    fn leaving(part: usize, what: &'static str, max_requests: usize, refusals: Counter) -> Arc<Self> {
         let max = (max_requests - max_requests.div_ceil(part)).max(1);
-        Share { free: Arc::new(Semaphore::new(max)), max, refusals }
+        Arc::new(Share { what, free: Arc::new(Semaphore::new(max)), max, refusals })
     }
 
-    fn take(&self, what: &str) -> Result<OwnedSemaphorePermit> {
-        self.free.clone().try_acquire_owned().map_err(|_| {
-            self.refusals.increment(1);
-            let detail = format!(
-                "this server has reached its limit of {} {what}, which follows from its limit on \
-                 connections: retry, or use another server",
-                self.max
-            );
-            Problem::new(Code::Limit, detail)
-        })
+    fn take(&self) -> Option<OwnedSemaphorePermit> {
+        self.free.clone().try_acquire_owned().ok()
+    }
+
+    /// Counts a rejection, and returns its problem.
+    pub(crate) fn refuse(&self) -> Problem {
+        self.refusals.increment(1);
+        let detail = format!(
+            "this server has reached its limit of {} {}, which follows from its limit on connections: \
+             retry, or use another server",
+            self.max, self.what
+        );
+        Problem::new(Code::Limit, detail)
     }
 }
 
@@ -54,8 +74,8 @@ impl LongRequests {
     #[cfg_attr(not(feature = "server"), expect(dead_code, reason = "other servers have no request limit"))]
     pub(crate) fn new(max_requests: usize, refusals: Counter) -> Self {
         LongRequests {
-            streams: Share::leaving(8, max_requests, refusals.clone()),
-            all: Share::leaving(16, max_requests, refusals),
+            streams: Share::leaving(8, "open event streams", max_requests, refusals.clone()),
+            all: Share::leaving(16, "event streams and waiting requests", max_requests, refusals),
         }
     }
 }
@@ -68,14 +88,22 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// Fails if the request is long and its share is used up.
-    pub(super) fn take(request: &Request) -> Result<Self> {
+    /// Fails if the request is long and its share is used up, unless its handler can do without the wait.
+    pub(super) fn take(request: &mut Request) -> Result<Self> {
         let shares = request.extensions().get::<Arc<LongRequests>>();
-        let Some(shares) = shares.filter(|_| is_stream(request) || waits(request)) else {
+        let Some(shares) = shares.filter(|_| is_stream(request) || waits(request)).cloned() else {
             return Ok(Place::default());
         };
-        let stream = is_stream(request).then(|| shares.streams.take("open event streams")).transpose()?;
-        Ok(Place { stream, _long: Some(shares.all.take("event streams and waiting requests")?) })
+        let LongRequests { streams, all } = &*shares;
+        let stream =
+            is_stream(request).then(|| streams.take().ok_or_else(|| streams.refuse())).transpose()?;
+        let long = all.take();
+        if long.is_none() {
+            let checks = CHECKING_ROUTES.iter().any(|route| request.uri().path().starts_with(route));
+            let caller = request.extensions_mut().get_mut::<Caller>().filter(|_| checks);
+            caller.ok_or_else(|| all.refuse())?.full_share = Some(all.clone());
+        }
+        Ok(Place { stream, _long: long })
     }
 
     /// Releases the permits now, or when the response's body ends if it is an event stream.

@@ -59,9 +59,9 @@ pub(crate) async fn admit(State(shared): State<Arc<Shared>>, request: Request, n
     let budget = Arc::new(BodyBudget::new(shared.clone()));
     let max_command = shared.reception.command_bytes();
     let form = RefusalForm::of(&request);
-    let admitted = with_caller(shared, request)
+    let admitted = with_caller(shared.clone(), request)
         .await
-        .and_then(|request| Ok((style::of(&request)?, Place::take(&request)?, request)));
+        .and_then(|mut request| Ok((style::of(&request)?, Place::take(&mut request)?, request)));
     let mut response = match admitted {
         Ok((style, place, mut request)) => {
             request.extensions_mut().insert(budget.clone());
@@ -72,6 +72,9 @@ pub(crate) async fn admit(State(shared): State<Arc<Shared>>, request: Request, n
     };
     if is_read && let Some(problem) = response.extensions_mut().remove::<Problem>() {
         response = form.refuse(problem.of_read());
+    }
+    if let Some(cluster) = shared.callers.cluster() {
+        response.headers_mut().insert(HeaderName::from_static("atomix-cluster"), cluster);
     }
     let resource_policy = HeaderName::from_static("cross-origin-resource-policy");
     let headers =

@@ -27,7 +27,8 @@ pub struct ConnectionLimits {
     /// once. The reserve also lets the server reject requests beyond that limit with an explanation.
     ///
     /// A gateway's event streams can use 7/8 of the request limit, or 15/16 together with the requests that
-    /// wait for a lock or a task. The rest remains available for short requests, such as session renewals.
+    /// wait for a lock or a task. The rest remains available for short requests, such as session renewals
+    /// and requests for a lock that is free.
     pub connections: usize,
     /// The percentage of the process's open file limit that connections may use. Defaults to 25.
     pub file_percent: u8,

@@ -75,6 +75,25 @@ async fn a_worker_can_ask_how_long_its_task_waited() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_task_is_suspect_after_two_crashes_in_a_row() {
+    let World { http, cluster: _cluster, .. } = World::new(1).await;
+    http.post("/v1/tasks/submit/t", 1).await.ok();
+    let attempts = [(false, "crash"), (false, "crash"), (true, "release"), (true, "fail"), (false, "crash")];
+    for (is_suspect, ending) in attempts.into_iter().chain([(false, "crash"), (true, "done")]) {
+        let (worker, grant) = until(async || {
+            let worker = session(&http, SHORT).await;
+            let reply = take(&worker, "a").await;
+            (reply.status == 200).then_some((worker, reply.json))
+        })
+        .await;
+        assert_eq!(grant["is_suspect"], is_suspect, "{grant}");
+        if ending != "crash" {
+            report(&worker, ending, &grant, json!({})).await.ok();
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_aborted_task_is_lost_and_its_group_continues_after_a_report() {
     let World { http, cluster: _cluster, .. } = World::new(1).await;
     let worker = session(&http, LONG).await;

@@ -99,6 +99,8 @@ impl Polling<'_> {
             let Reply { answer, index, sent } = reply;
             reply = match answer {
                 Answer::Waiting => {
+                    // This error abandons the poll, so the caller can retry with the same key.
+                    contact.session_request.caller.check_may_wait()?;
                     let _ = timeout(Duration::from_millis(poll.wait_ms), self.wakes.next()).await;
                     poll = self.poll(contact.session.now());
                     contact
@@ -138,6 +140,7 @@ impl Polling<'_> {
             if *arrived + self.wait <= end {
                 return Err(refusals::waiting_period(end.since(session.now())));
             }
+            session_request.caller.check_may_wait()?;
             session.sleep_until(end.min(now + session_request.id.ttl / 3)).await;
             now = session.now();
         }
