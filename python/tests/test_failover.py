@@ -238,3 +238,23 @@ def test_a_name_is_rejected_once_its_other_addresses_are_down(
     with Client("localhost") as atomix, pytest.raises(NotDone, match="check the URL") as error:
         atomix.map("/m").get("a")
     assert error.type is NotDone
+
+
+@pytest.mark.parametrize("has_tls", [False, True])
+def test_the_native_port_is_recognized(stack: ExitStack, tmp_path: Path, has_tls: bool) -> None:
+    cluster = Cluster(stack, tmp_path, 1)
+    for line in ("init prod", f"server {cluster.members[0]} --out server"):
+        cli(f"cert {line}", tmp_path)
+    cluster.start(0, "--tls-ca ca.pem --tls-cert server.pem --tls-key server.key" if has_tls else "")
+    for scheme in ("http", "https"):
+        with Client(f"{scheme}://{cluster.members[0]}", timeout=WAIT) as atomix:
+            for call in (atomix.number("/n").add, atomix.lock("/l").acquire, atomix.map("/m").view().open):
+                with pytest.raises(NotDone, match=r"native port.*--http"):
+                    call()
+
+
+def test_a_new_client_gets_past_broken_connections_and_one_native_port(stack: ExitStack, dev: Dev) -> None:
+    port, requests = serve(stack, [b""] * 8 + [WHOLE])
+    with Client([f"127.0.0.1:{port}", dev.address.split(",")[0]], timeout=WAIT) as atomix:
+        assert atomix.map("/m").get("a") == 17
+    assert any(request.startswith(b"AtxF") for request in requests)

@@ -73,7 +73,7 @@ class Endpoint:
             while waiting or racing:
                 if waiting:
                     address = waiting.pop(0)
-                    racing[spawn(_open_socket(address))] = address
+                    racing[spawn(open_socket(address))] = address
                 done, _ = await asyncio.wait(
                     racing, timeout=NEXT_ADDRESS if waiting else None, return_when=asyncio.FIRST_COMPLETED
                 )
@@ -138,7 +138,7 @@ def _alternate_families(addresses: list[Address]) -> list[Address]:
     return sorted(ranks, key=ranks.__getitem__)
 
 
-async def _open_socket(address: Address) -> socket.socket:
+async def open_socket(address: Address) -> socket.socket:
     # asyncio only sets TCP_NODELAY on a socket that was created with an explicit IPPROTO_TCP.
     end = socket.socket(address.family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
     try:

@@ -12,6 +12,7 @@ from typing import Any
 from .._errors import Closed, Unavailable
 from .._tagged import untag, untag_response
 from .._time import now
+from .cluster_pin import ClusterPin, OtherCluster
 from .loop import happens, log, post, spawn
 from .rejection import SERVER_CERTIFICATE, Rejections, check_proxy_rejection
 from .request import Reply, Request
@@ -45,6 +46,7 @@ class Feed:
         self._transport = transport
         self._route = route
         self._query = query
+        self._pin = ClusterPin(len(transport.settings.urls))
         self._pid = os.getpid()
         self._error: Exception | None = None
         self._obstacle = "no response"
@@ -160,6 +162,8 @@ class Feed:
         self, url: str, request: Request, error: Exception, rejections: Rejections
     ) -> Exception | None:
         """Returns the error that ends the feed after a failed attempt, or `None` if it should reconnect."""
+        if isinstance(error, OtherCluster):
+            return self._pin.note_other_cluster(url)
         rejected = rejections.add(url, request.address, error)
         # If the server's certificate isn't trusted, `open` raises `Unavailable` after its timeout.
         if rejected and rejected.reason is not SERVER_CERTIFICATE:
@@ -179,6 +183,8 @@ class Feed:
                     raise TimeoutError("the server is unresponsive or has no leader")
                 await asyncio.wait([reading], timeout=1)
             reading.result()
+        except OSError as error:
+            raise await self._transport.explain(request, error, math.inf) from None
         finally:
             reading.cancel()
 
@@ -193,6 +199,8 @@ class Feed:
             if b"text/event-stream" not in wire.headers.get(b"content-type", b""):
                 raise ConnectionError("the response isn't an event stream")
             self._transport.has_reached_cluster = True
+            self._pin.check(wire.cluster)
+            self._pin.note_success()
             await self._parse(request, wire)
         raise ConnectionError("the event stream ended")
 

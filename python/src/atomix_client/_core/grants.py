@@ -11,6 +11,7 @@ import os
 import socket
 import sys
 from collections.abc import Coroutine, Mapping
+from functools import partial
 from typing import Any
 from weakref import WeakValueDictionary
 
@@ -60,7 +61,10 @@ class Grants:
         self._check_open()
         if holding.is_ended:
             return False
-        holding.asking = asking = spawn(self._queue(holding, until, deadline))
+        ask = partial(self._queue, holding, until, deadline)
+        holding.asking = asking = spawn(
+            holding.quarantine.take(holding, ask) if holding.quarantine else ask()
+        )
         self._waiting.add(holding)
         try:
             await asyncio.wait([asking])
@@ -134,6 +138,7 @@ class Grants:
                     holding.slot = Holding("task", holding.slot.path).slot
                 if now() >= until:
                     return False
+                await self._transport.slots.rest(request, until)
 
     def _waits_for_rotation(self, holding: Holding) -> bool:
         """Returns whether to keep waiting after the servers rejected the client's certificate."""

@@ -40,7 +40,7 @@ class Acquisition(Request):
         self._plain_target = self.target
 
     def prepare(self) -> None:
-        self.wait = max(0, min(self.until - now(), self.longest_wait))
+        self.wait = 0 if self.is_hurried else max(0, min(self.until - now(), self.longest_wait))
         self.target = self._plain_target
         if self.wait:
             self.add_parameter(f"wait_ms={milliseconds(self.wait)}")
@@ -121,3 +121,4 @@ class Limiters:
             request.longest_wait = min(decision.retry_after + SPARE_WAIT, LONGEST_WAIT)
             if decision.retry_after > LONGEST_WAIT:
                 await asyncio.sleep(SPARE_WAIT)
+            await self._transport.slots.rest(request, request.until, decision.retry_after)

@@ -65,12 +65,14 @@ class MapFeed(Feed):
         if "key" in self._selection:
             request = Request("GET", f"maps/entry{self._path}", self._selection, accept=("not-found",))
             reply = await self._transport.call(request)
+            self._pin.check(reply.cluster)
             key = json.loads(self._selection["key"])
             return [Entry(key, reply.value, reply.version, True)] if reply.is_ok else [], True
         entries: list[Entry] = []
         query = {**self._selection, "limit": PAGE}
         while True:
             reply = await self._transport.call(Request("GET", f"maps/entries{self._path}", query))
+            self._pin.check(reply.cluster)
             entries += (Entry(it["key"], it["value"], it["version"], True) for it in reply.data["entries"])
             if reply.data["next"] is None:
                 return entries, "page" not in query and len(reply.content) <= SNAPSHOT_BYTES

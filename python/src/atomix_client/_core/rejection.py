@@ -23,6 +23,7 @@ SERVER_CERTIFICATE = Reason("check `ca` and the host name", 0)
 # The retries give a load balancer the chance to pick a server that already trusts a new CA.
 CLIENT_CERTIFICATE = Reason("the server rejected the client certificate, so check `cert` and `key`", 0.5)
 NO_ROUTE = Reason("the response isn't from Atomix, so check the URL and the proxy's routes", 3)
+NATIVE_PORT = Reason("use the server's `--http` address instead of its `--listen` address", 0)
 
 _CERTIFICATE_ALERTS = (
     "ALERT_ACCESS_DENIED",

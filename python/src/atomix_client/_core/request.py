@@ -51,6 +51,8 @@ class Reply:
     """The version of the state that a read-only transaction saw."""
     is_tagged: bool = True
     """Whether `content` is tagged JSON. Only a value that an `update` has yet to write can be plain."""
+    cluster: bytes | None = None
+    """The ID of the cluster that responded, if its server reports one."""
 
     @cached_property
     def json(self) -> Any:
@@ -146,6 +148,10 @@ class Request:
         self.is_write = is_write
         self.created = now()
         self.is_in_doubt = False
+        self.is_call = False
+        """Whether this is a read or write of the application, rather than a request of the client itself."""
+        self.is_hurried = False
+        """Whether the current attempt must not wait in the cluster, because too many others are waiting."""
         self.identity: Identity | None = None
         self.address: Address | None = None
         """The address that the latest attempt connected to, if it got that far."""
@@ -202,11 +208,12 @@ class Poll(Request):
     def __init__(self, *arguments: Any, until: float, **options: Any) -> None:
         super().__init__(*arguments, **options)
         self._until = until
+        self._longest_wait = self.wait
         self._plain_target = self.target
 
     def prepare(self) -> None:
         left = max(0, self._until - now())
-        self.wait = min(self.wait, left, max(1, left / 3))
+        self.wait = 0 if self.is_hurried else min(self._longest_wait, left, max(1, left / 3))
         self.target = self._plain_target
         if self.wait:
             self.add_parameter(f"wait_ms={milliseconds(self.wait)}")

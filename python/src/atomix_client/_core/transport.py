@@ -11,9 +11,11 @@ from .endpoint import Address, Endpoint
 from .job import STALLED, Job
 from .loop import log, within
 from .outage import Outage
-from .rejection import CLIENT_CERTIFICATE, NO_ROUTE, Rejected, Rejections, check_proxy_rejection
+from .port_check import PortCheck
+from .rejection import CLIENT_CERTIFICATE, NATIVE_PORT, NO_ROUTE, Rejected, Rejections, check_proxy_rejection
 from .request import Reply, Request
 from .settings import Identity, Settings
+from .slots import Slots
 from .throttle import Throttle
 from .wire import Wire
 
@@ -21,8 +23,6 @@ ATTEMPT_TIME = 2.0
 """The timeout of the first attempt, in seconds. It grows after each timeout, to allow for a slow cluster."""
 KEY_TIME = 540.0
 """Maximum seconds for which a write is retried. The cluster keeps its idempotency record a minute longer."""
-CALLS = 32
-"""The most reads and writes in flight at once. Additional calls wait, so that they can't starve renewals."""
 IDLE_TIME = 30.0
 """Seconds after which an unused connection is closed."""
 TARGET_BYTES = 64 * 1024
@@ -54,9 +54,10 @@ class Transport:
         self.has_reached_cluster = False
         """Whether the cluster has ever responded, which shows that the client's settings were right."""
         self.throttle = Throttle()
+        self.slots = Slots()
         self._warned_at = -math.inf
         self._outage = Outage()
-        self._calls = asyncio.Semaphore(CALLS)
+        self._ports = PortCheck()
         self._endpoints = {url: Endpoint(url) for url in settings.urls}
         self._idle: dict[Wire, tuple[str, Identity | None, float]] = {}
         """The unused connections, oldest first, with their URLs, credentials and expiration times."""
@@ -106,52 +107,55 @@ class Transport:
     def call(self, request: Request) -> Job[Reply]:
         """Returns a job that sends an application's request, within the client's timeout plus its `wait`."""
         deadline = min(now() + self.settings.timeout + request.wait, request.created + KEY_TIME)
-        work = self.send(request, deadline) if request.wait else self._send_in_turn(request, deadline)
+        request.is_call = True
+        work = self.send(request, deadline)
         return Job(work, deadline - now(), lambda: request.failure(Unavailable, STALLED))
-
-    async def _send_in_turn(self, request: Request, deadline: float) -> Reply:
-        async with self._calls:
-            return await self.send(request, deadline)
 
     async def send(self, request: Request, deadline: float, attempt_time: float = ATTEMPT_TIME) -> Reply:
         """Tries the servers one at a time, until one gives a final response or the deadline passes."""
-        url = self.url
+        url = ""
         pauses = backoff()
         causes: dict[str, str] = {}
         rejections = None
         code = None
-        while (sent := now()) < deadline:
-            if self.is_closed:
-                raise request.failure(Closed, "the client is closed")
-            request.check()
-            url, pause = self.throttle.soonest(self.settings.urls, url, request)
-            if pause:
+        began_in_doubt = request.is_in_doubt
+        while release := await self.slots.take(request, deadline):
+            sent = now()
+            try:
+                if self.is_closed:
+                    raise request.failure(Closed, "the client is closed")
+                request.check()
+                url, pause = self.throttle.soonest(self.settings.urls, url or self.url, request)
+                limit = min(deadline, sent + request.wait + attempt_time)
+                outcome = None if pause else await self._try(url, request, limit)
+            finally:
+                release()
+            if outcome is None:
                 causes.setdefault(url, "it responded with status 429, and `Retry-After` hasn't passed")
                 await asyncio.sleep(min(pause, 1, deadline - sent))
                 continue
-            request.prepare()
-            was_in_doubt = request.is_in_doubt
             failure = None
-            try:
-                reply = await self._attempt(url, request, min(deadline, sent + request.wait + attempt_time))
-            except OSError as error:
-                failure = error
+            if isinstance(outcome, OSError):
+                failure = outcome
                 # If the deadline cut this attempt short, keep the previous error, which is more informative.
                 if url not in causes or now() < deadline:
-                    causes[url] = str(error) or type(error).__name__
+                    causes[url] = str(failure) or type(failure).__name__
                 self._outage.failed(sent, now(), f"{url}: {causes[url]}")
-                if isinstance(error, TimeoutError):
+                if isinstance(failure, TimeoutError):
                     attempt_time *= 1.5
-                if isinstance(error, Rejected):
-                    request.is_in_doubt = was_in_doubt
+            elif self._is_answer(url, request, outcome):
+                return outcome
             else:
-                if self._is_answer(url, request, reply):
-                    return reply
-                causes[url], code = reply.detail, reply.code
+                causes[url], code = outcome.detail, outcome.code
             log.debug("%s %s failed at %s: %s", request.method, request.route, url, causes[url])
             following = self.avoid(url, request.address)
             rejections = rejections or self.track_rejections(sent)
             if rejected := rejections.add(url, request.address, failure):
+                if rejected.reason is NATIVE_PORT and all(
+                    map(self._ports.is_native, self._endpoints.values())
+                ):
+                    # The attempts before the check went to the same ports.
+                    request.is_in_doubt = began_in_doubt
                 self._give_up(request, url, rejected)
             url = following
             await asyncio.sleep(min(next(pauses), deadline - now()))
@@ -162,6 +166,23 @@ class Transport:
         raise request.failure(
             Unavailable, f"the request didn't succeed on any server in time ({tried})", code
         )
+
+    async def _try(self, url: str, request: Request, deadline: float) -> Reply | OSError:
+        """Makes one attempt, and returns its response or the reason why it has none."""
+        was_in_doubt = request.is_in_doubt
+        try:
+            return await self._attempt(url, request, deadline)
+        except OSError as error:
+            failure = await self.explain(request, error, deadline)
+        if isinstance(failure, Rejected):
+            request.is_in_doubt = was_in_doubt
+        return failure
+
+    async def explain(self, request: Request, error: OSError, deadline: float) -> OSError:
+        """Returns the error of a failed attempt, or a better one if the URL has the wrong port."""
+        if self.has_reached_cluster or not request.address:
+            return error
+        return await self._ports.explain(request.address, error, deadline - now())
 
     def _is_answer(self, url: str, request: Request, reply: Reply) -> bool:
         """Returns whether the caller gets `reply`, or `False` to try again. Raises a final error."""
@@ -205,7 +226,7 @@ class Transport:
         etag = wire.headers.get(b"etag", b"").decode("latin-1")
         version = wire.headers.get(b"atomix-read-version", b"")
         read_version = int(version) if version.isdigit() else None
-        reply = Reply(wire.status, content, etag, sent, read_version)
+        reply = Reply(wire.status, content, etag, sent, read_version, cluster=wire.cluster)
         if reply.is_ok and content:
             if b"json" not in wire.headers.get(b"content-type", b""):
                 raise ConnectionError("the response isn't from the Atomix HTTP API")

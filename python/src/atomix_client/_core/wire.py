@@ -15,6 +15,10 @@ _BUFFER = memoryview(bytearray(256 * 1024))
 """All connections can share one read buffer, because a single thread reads and the parser copies the data."""
 
 
+class InvalidRequest(ConnectionError):
+    """A request that the client didn't send, so its failure says nothing about the server."""
+
+
 class Wire(asyncio.BufferedProtocol):
     """A connection that carries one request and response at a time. All failures raise an `OSError`."""
 
@@ -40,6 +44,10 @@ class Wire(asyncio.BufferedProtocol):
     @property
     def headers(self) -> dict[bytes, bytes]:
         return self._response.headers
+
+    @property
+    def cluster(self) -> bytes | None:
+        return self.headers.get(b"atomix-cluster")
 
     def check_tagged(self) -> None:
         """Fails if the response is in plain JSON, which turns bytes into lists and infinity into `null`."""
@@ -68,7 +76,7 @@ class Wire(asyncio.BufferedProtocol):
         lines = [f"{method} {target} HTTP/1.1", *map(": ".join, headers)]
         # A line break in a value would start another header. Don't quote the value, which may be a token.
         if not ((text := "".join(lines)).isascii() and text.isprintable()):
-            raise ConnectionError("the request isn't valid HTTP: a header has an invalid character")
+            raise InvalidRequest("the request isn't valid HTTP: a header has an invalid character")
         self._is_idle = False
         self._transport.write(b"".join(("\r\n".join(lines).encode(), b"\r\n\r\n", content or b"")))
 

@@ -37,13 +37,17 @@ class Client:
     and ignores `HTTP_PROXY`. It reloads the token file and the PEM files when they change, and keeps its
     locks when you rotate them.
 
+    Each call that waits for a lock, a task, an outcome or permits uses a connection. Up to 128 calls of one
+    kind wait like that, and up to 256 in total. Further calls have no place in the cluster's line. They ask
+    again every 0.5 to 10 seconds, depending on their number, until a connection is free.
+
     The servers must run Atomix 0.2.0 or later. A call that needs a feature that an unfinished upgrade keeps
     disabled raises `NotDone` with the code `"needs-upgrade"`.
 
     Values are sent as JSON. Methods such as `map` take a `type` that tells the handle how to convert them.
     The type can be a dataclass, a pydantic model, a `TypedDict`, an enum, a built-in type such as
     `list[int]`, or a custom `Codec`. Without a type, reads return what `json.loads` returns, except that
-    binary data is returned as `bytes`.
+    binary data is returned as `bytes`, and a write raises `TypeError` if pydantic would mask a secret.
 
     A write raises `TypeError` if the value doesn't fit the type, or would be read back as a different value.
     Two differences are allowed: you can pass a tuple in place of a list, and a time zone is read back as a

@@ -20,7 +20,12 @@ S = TypeVar("S", bound="Subscription")
 
 
 class Subscription:
-    """The base class of watches and views, which follow a resource and reconnect automatically."""
+    """The base class of watches and views, which follow a resource and reconnect automatically.
+
+    They never move to a different cluster, such as an empty one or one that was restored from a backup. Once
+    most of the client's URLs have led to one for 5 seconds, reading raises `NotDone` with the code
+    `"cluster-replaced"`. To use the new cluster, open a new watch or view.
+    """
 
     def __init__(self, link: Link, make: Callable[[Transport], Feed]) -> None:
         self._link = link
@@ -177,7 +182,8 @@ class View(Subscription, Mapping[K, V]):
 
     Get a view with `Map.view`, enter it as a context manager or call `open`, and then read it like a
     dictionary. Reading raises `RuntimeError` before the view is opened. Once the view can no longer be
-    updated, for example because it or its client was closed or the map was deleted, every read fails.
+    updated, for example because it or its client was closed, the map was deleted or the cluster was
+    replaced, every read fails.
 
     Reads don't contact the cluster, so they keep working during an outage, but the data may be out of date.
     Use `is_stale` to find out whether the view has lost contact with the cluster.

@@ -1,0 +1,135 @@
+"""Limits the connections that a client's requests use, so that the application keeps its file descriptors.
+
+An attempt holds a *slot* only while it is in flight, and never during the pause before a retry. Session
+renewals need no slot, so no other request can delay them.
+
+An attempt that waits in the cluster, for example for a lock, needs one of the slots for waits. If there is
+none, the attempt is *hurried*: it asks without waiting, and its caller must `rest` before it asks again.
+"""
+
+import asyncio
+import math
+from collections import OrderedDict, defaultdict
+from collections.abc import Callable
+
+from .._time import now
+from .request import Request
+
+CALLS = 32
+"""The most attempts in flight for each of reads, writes, hurried attempts and the client's own requests."""
+WAITS = 256
+"""The most attempts that wait in the cluster. One kind of wait never has more slots than remain free, so it
+can use half of them, and leaves some for the other kinds."""
+SHORTEST_REST = 0.5
+LONGEST_REST = 10.0
+ASKS_PER_SECOND = 100
+"""The rate at which all resting callers together ask again, as far as `LONGEST_REST` allows."""
+
+
+class _Line:
+    """Callers that sleep until they are woken, in the order of their arrival, or until their time is up."""
+
+    def __init__(self) -> None:
+        self.sleepers: OrderedDict[asyncio.Future[None], None] = OrderedDict()
+
+    async def sleep(self, seconds: float, pass_on: Callable[[], object]) -> bool:
+        """Returns whether the caller was woken. Calls `pass_on` if it was both woken and canceled."""
+        alarm = asyncio.get_running_loop().create_future()
+        self.sleepers[alarm] = None
+        try:
+            await asyncio.wait([alarm], timeout=None if seconds == math.inf else seconds)
+        except asyncio.CancelledError:
+            if alarm.done():
+                pass_on()
+            raise
+        finally:
+            self.sleepers.pop(alarm, None)
+        return alarm.done()
+
+    def wake(self) -> bool:
+        """Wakes the first caller, and returns whether there was one."""
+        if has_sleeper := bool(self.sleepers):
+            self.sleepers.popitem(last=False)[0].set_result(None)
+        return has_sleeper
+
+
+class _Calls(_Line):
+    """The slots of one kind of attempt that doesn't wait in the cluster."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._used = 0
+
+    async def take(self, deadline: float) -> bool:
+        if self._used < CALLS:
+            self._used += 1
+            return True
+        return await self.sleep(deadline - now(), self.release)
+
+    def release(self) -> None:
+        if not self.wake():
+            self._used -= 1
+
+
+class _Waits(_Line):
+    """The slots of one kind of wait, and the callers that rest because they didn't get one."""
+
+    used = 0
+
+
+class Slots:
+    def __init__(self) -> None:
+        self._calls: defaultdict[str, _Calls] = defaultdict(_Calls)
+        self._waits: defaultdict[tuple[str, ...], _Waits] = defaultdict(_Waits)
+
+    async def take(self, request: Request, deadline: float) -> Callable[[], None] | None:
+        """Prepares an attempt. Returns the function that releases its slot, or `None` at the deadline."""
+        if now() >= deadline:
+            return None
+        request.is_hurried = False
+        request.prepare()
+        if request.route.startswith("sessions"):
+            return lambda: None
+        kind = ("writes" if request.is_write else "reads") if request.is_call else "own"
+        if request.wait:
+            waits = self._waits_of(request)
+            if self._has_room(waits):
+                return self._take_wait(waits)
+            request.is_hurried = True
+            request.prepare()
+            kind = "hurried"
+        calls = self._calls[kind]
+        return calls.release if await calls.take(deadline) else None
+
+    async def rest(self, request: Request, until: float, expected: float = SHORTEST_REST) -> None:
+        """Sleeps if `request` was hurried, until a slot is free or it is time to ask again.
+
+        `expected` is the number of seconds after which asking again is worthwhile.
+        """
+        if request.is_hurried and not self._has_room(waits := self._waits_of(request)):
+            crowd = sum(len(it.sleepers) for it in self._waits.values())
+            seconds = min(max(expected, crowd / ASKS_PER_SECOND), LONGEST_REST, until - now())
+            await waits.sleep(seconds, waits.wake)
+
+    def _waits_of(self, request: Request) -> _Waits:
+        return self._waits[tuple(request.route.split("/")[:2])]
+
+    def _has_room(self, waits: _Waits) -> bool:
+        return waits.used < WAITS - sum(it.used for it in self._waits.values())
+
+    def _take_wait(self, waits: _Waits) -> Callable[[], None]:
+        loop = asyncio.get_running_loop()
+
+        def release() -> None:
+            waits.used -= 1
+            # Wake nobody yet. A caller that polls again right away keeps its slot, and so its place in line.
+            if any(it.sleepers for it in self._waits.values()):
+                loop.call_soon(self._offer_room)
+
+        waits.used += 1
+        return release
+
+    def _offer_room(self) -> None:
+        for waits in self._waits.values():
+            if self._has_room(waits):
+                waits.wake()
