@@ -9,7 +9,7 @@ none, the attempt is *hurried*: it asks without waiting, and its caller must `re
 
 import asyncio
 import math
-from collections import OrderedDict, defaultdict
+from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Callable
 
 from .._time import now
@@ -81,6 +81,7 @@ class Slots:
     def __init__(self) -> None:
         self._calls: defaultdict[str, _Calls] = defaultdict(_Calls)
         self._waits: defaultdict[tuple[str, ...], _Waits] = defaultdict(_Waits)
+        self._waiting_routes: Counter[str] = Counter()
 
     async def take(self, request: Request, deadline: float) -> Callable[[], None] | None:
         """Prepares an attempt. Returns the function that releases its slot, or `None` at the deadline."""
@@ -94,7 +95,7 @@ class Slots:
         if request.wait:
             waits = self._waits_of(request)
             if self._has_room(waits):
-                return self._take_wait(waits)
+                return self._take_wait(waits, request.route)
             request.is_hurried = True
             request.prepare()
             kind = "hurried"
@@ -104,9 +105,15 @@ class Slots:
     async def rest(self, request: Request, until: float, expected: float = SHORTEST_REST) -> None:
         """Sleeps if `request` was hurried, until a slot is free or it is time to ask again.
 
+        A caller that did have a slot sleeps too if others are resting, so that none of them starves.
+
         `expected` is the number of seconds after which asking again is worthwhile.
         """
-        if request.is_hurried and not self._has_room(waits := self._waits_of(request)):
+        waits = self._waits_of(request)
+        if not self._has_room(waits) if request.is_hurried else waits.sleepers:
+            if request.route.startswith("tasks/take") and request.route in self._waiting_routes:
+                # Another take gets the next task, and its free slot then wakes a resting caller.
+                expected = LONGEST_REST
             crowd = sum(len(it.sleepers) for it in self._waits.values())
             seconds = min(max(expected, crowd / ASKS_PER_SECOND), LONGEST_REST, until - now())
             await waits.sleep(seconds, waits.wake)
@@ -117,16 +124,18 @@ class Slots:
     def _has_room(self, waits: _Waits) -> bool:
         return waits.used < WAITS - sum(it.used for it in self._waits.values())
 
-    def _take_wait(self, waits: _Waits) -> Callable[[], None]:
+    def _take_wait(self, waits: _Waits, route: str) -> Callable[[], None]:
         loop = asyncio.get_running_loop()
 
         def release() -> None:
             waits.used -= 1
-            # Wake nobody yet. A caller that polls again right away keeps its slot, and so its place in line.
+            self._waiting_routes -= Counter([route])
+            # Wake nobody yet, so that a caller whose poll has ended first joins the resting ones.
             if any(it.sleepers for it in self._waits.values()):
                 loop.call_soon(self._offer_room)
 
         waits.used += 1
+        self._waiting_routes[route] += 1
         return release
 
     def _offer_room(self) -> None:

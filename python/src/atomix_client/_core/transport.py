@@ -21,6 +21,8 @@ from .wire import Wire
 
 ATTEMPT_TIME = 2.0
 """The timeout of the first attempt, in seconds. It grows after each timeout, to allow for a slow cluster."""
+RETRIES_PER_SECOND = 200
+"""The rate at which all of a client's failed calls together try again, as far as their timeouts allow."""
 KEY_TIME = 540.0
 """Maximum seconds for which a write is retried. The cluster keeps its idempotency record a minute longer."""
 IDLE_TIME = 30.0
@@ -56,6 +58,7 @@ class Transport:
         self.throttle = Throttle()
         self.slots = Slots()
         self._warned_at = -math.inf
+        self._pausing = 0
         self._outage = Outage()
         self._ports = PortCheck()
         self._endpoints = {url: Endpoint(url) for url in settings.urls}
@@ -158,7 +161,7 @@ class Transport:
                     request.is_in_doubt = began_in_doubt
                 self._give_up(request, url, rejected)
             url = following
-            await asyncio.sleep(min(next(pauses), deadline - now()))
+            await self._pause(request, next(pauses), deadline)
         tried = (
             "; ".join(f"{url}: {cause}" for url, cause in causes.items())
             or "the timeout expired before the request could be sent"
@@ -166,6 +169,15 @@ class Transport:
         raise request.failure(
             Unavailable, f"the request didn't succeed on any server in time ({tried})", code
         )
+
+    async def _pause(self, request: Request, seconds: float, deadline: float) -> None:
+        """Sleeps before a retry. Spreads out the retries of a crowd of calls, but never delays a renewal."""
+        spread = min(self._pausing / RETRIES_PER_SECOND, (deadline - now()) / 2) if request.is_call else 0
+        self._pausing += 1
+        try:
+            await asyncio.sleep(min(max(seconds, spread), deadline - now()))
+        finally:
+            self._pausing -= 1
 
     async def _try(self, url: str, request: Request, deadline: float) -> Reply | OSError:
         """Makes one attempt, and returns its response or the reason why it has none."""
@@ -200,7 +212,8 @@ class Transport:
     def _give_up(self, request: Request, url: str, rejected: Rejected) -> None:
         """Raises the error for a request that every server rejects, unless the request should keep trying."""
         if error := self.rejection_error(request, url, rejected):
-            if not (rejected.reason is CLIENT_CERTIFICATE and request.wait and self.has_reached_cluster):
+            is_wait = request.wait or request.is_hurried
+            if not (rejected.reason is CLIENT_CERTIFICATE and is_wait and self.has_reached_cluster):
                 raise error
             self.warn_of_rejection(error)
 
