@@ -40,6 +40,7 @@ mod dashboard;
 mod data;
 mod description;
 mod events;
+mod fences;
 mod gateway;
 mod holding;
 #[doc(hidden)]

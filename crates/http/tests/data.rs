@@ -299,7 +299,7 @@ async fn a_route_refuses_a_condition_that_it_cannot_check() {
     for (header, value, method, uri, body) in [
         ("if-match", "\"1\"", "PUT", "/v1/maps/ttl/m?key=k", r#"{"ttl_ms": 1}"#),
         ("if-none-match", "*", "PUT", "/v1/numbers/value/n", "1"),
-        ("atomix-fence", "1.1", "POST", "/v1/topics/messages/t", "1"),
+        ("atomix-fence", "1.1", "POST", "/v1/tasks/pause/t", ""),
     ] {
         let reply = world.http.with(header, value).send(method, uri, body).await;
         assert_eq!(reply.problem(), (400, "malformed"), "{uri}");

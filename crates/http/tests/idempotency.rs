@@ -125,6 +125,50 @@ async fn a_fenced_write_is_replayed_after_its_lock_has_moved_on() {
     assert_eq!(fenced.with(KEY, "new").post(ADD, 1).await.problem(), (409, "fenced"));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_write_with_several_fences_is_replayed_after_one_of_them_is_released() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let (outer, inner) = (atomix.lock("/a").await.unwrap(), atomix.lock("/b").await.unwrap());
+    let (kept, released) = (outer.lock().await.unwrap(), inner.lock().await.unwrap());
+    let one = http.with("atomix-fence", &kept.fencing_token().to_string());
+    let both = one.with("atomix-fence", &released.fencing_token().to_string());
+    let writes = [
+        ("PUT", "/v1/maps/entry/m?key=a&ttl_ms=900000", "7"),
+        ("PUT", "/v1/maps/ttl/m?key=a", r#"{"ttl_ms": 600000}"#),
+        ("POST", ADD, "1"),
+        ("POST", "/v1/tasks/submit/t", "1"),
+        ("POST", "/v1/tasks/submit/t?keep_outcome=true", "2"),
+        ("POST", "/v1/topics/messages/news", "1"),
+        ("POST", TRANSACTIONS, r#"{"then": [{"op": "long add", "path": "/n", "value": 1}]}"#),
+    ];
+    let mut replies = Vec::new();
+    for (method, uri, body) in writes {
+        let reply = both.with(KEY, uri).send(method, uri, body).await;
+        replies.push((reply.status, reply.ok()));
+    }
+    released.unlock().await.unwrap();
+    for ((method, uri, body), first) in writes.into_iter().zip(replies) {
+        let repeat = both.with(KEY, uri).send(method, uri, body).await;
+        assert_eq!((repeat.status, repeat.json), first, "{uri}");
+        assert_eq!(one.with(KEY, uri).send(method, uri, body).await.problem(), (422, "key-reused"), "{uri}");
+        let late = both.with(KEY, &format!("late{uri}")).send(method, uri, body).await;
+        assert_eq!((late.problem(), &late.json["effect"]), ((409, "fenced"), &json!("not-done")), "{uri}");
+    }
+    assert_eq!(http.get("/v1/maps/entry/m?key=a").await.ok(), 7);
+    assert_eq!(http.get("/v1/numbers/value/n").await.ok(), 2);
+    assert_eq!(http.get("/v1/tasks/counts/t").await.ok()["due"], 2);
+
+    http.put("/v1/tasks/settings/t", json!({"capacity": 2})).await.ok();
+    let other = inner.lock().await.unwrap();
+    for fenced in [one.with("atomix-fence", &other.fencing_token().to_string()), one] {
+        assert_eq!(fenced.post("/v1/tasks/submit/t", 3).await.json["reason"], "queue-full");
+    }
+    let too_many = Vec::from_iter((0..33).map(|token| format!("1.{token}"))).join(",");
+    for fences in ["", "1.2,", "1.2 3.4", "1.2,x", &too_many] {
+        assert_eq!(http.with("atomix-fence", fences).post(ADD, 1).await.problem(), (400, "malformed"));
+    }
+}
+
 /// Otherwise a few large writes would use up the room for records.
 #[tokio::test(start_paused = true)]
 async fn a_record_keeps_no_replaced_value() {

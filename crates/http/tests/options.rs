@@ -182,6 +182,53 @@ async fn each_write_refuses_the_fence_of_an_earlier_holder() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn each_write_checks_all_of_its_fences_and_responds_as_it_does_with_one() {
+    let world = World::new(1).await;
+    let (http, other) = (&world.http, &world.other_gateway().await);
+    let (outer, inner) = (world.atomix.lock("/a").await.unwrap(), world.atomix.lock("/b").await.unwrap());
+    let earlier = inner.lock().await.unwrap();
+    let stale = earlier.fencing_token();
+    earlier.unlock().await.unwrap();
+    let guards = [outer.lock().await.unwrap(), inner.lock().await.unwrap()];
+    let [a, b] = guards.each_ref().map(|guard| guard.fencing_token());
+    let mut keys = 0..;
+    for route in routes_with(http, "Atomix-Fence").await {
+        // The small size samples a route with many combinations. A step of 5 still varies each option.
+        let step = if route.len() > 16 { test_sizes::pick(5, 1) } else { 1 };
+        for (request, has_values) in route.iter().step_by(step).flat_map(|it| [(it, true), (it, false)]) {
+            let is_current = request.header.is_some_and(|(_, value)| value == CURRENT);
+            let is_submission = request.uri.contains("/submit/");
+            if !has_values && (is_current || is_submission) {
+                continue;
+            }
+            prepare(http, has_values).await;
+            let expected = request.send(&http.with("atomix-fence", &a.to_string())).await;
+            prepare(http, has_values).await;
+            let before = state(http).await;
+            for fences in [format!("{a},{stale}"), format!("{stale}, {a}")] {
+                let refused = request.send(&http.with("atomix-fence", &fences)).await;
+                assert!(expected.status >= 400 || refused.problem() == (409, "fenced"), "{request:?}");
+            }
+            assert_eq!(state(http).await, before, "{request:?}");
+
+            let key = keys.next().unwrap().to_string();
+            let fenced =
+                |http: &Http| http.with("idempotency-key", &key).with("atomix-fence", &format!("{a}, {b}"));
+            let first = request.send(&fenced(http)).await;
+            // The earlier submission may have used the task's key.
+            let is_duplicate = is_submission && (expected.status, first.status) == (201, 200);
+            assert!(first.status == expected.status || is_duplicate, "{request:?}: {first:?}, {expected:?}");
+            if !is_current {
+                let after = state(http).await;
+                let repeat = request.send(&fenced(other)).await;
+                assert_eq!((repeat.status, &repeat.json), (first.status, &first.json), "{request:?}");
+                assert_eq!(state(http).await, after, "{request:?}");
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn each_write_with_a_key_takes_effect_once() {
     let world = World::new(1).await;
     let (http, other) = (&world.http, &world.other_gateway().await);

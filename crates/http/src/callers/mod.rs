@@ -227,7 +227,7 @@ impl Caller {
         self.client().await?.find(path, |handle| call(self.with_key(handle))).await
     }
 
-    fn with_key<H: Keyable>(&self, handle: H) -> H {
+    pub(crate) fn with_key<H: Keyable>(&self, handle: H) -> H {
         self.keyed.as_ref().map(|request| handle.keyed(request)).unwrap_or(handle)
     }
 }

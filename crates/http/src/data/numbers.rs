@@ -1,6 +1,6 @@
 //! Routes for 64-bit integers, which are called `DistributedLong` in the Rust API.
 
-use atomix::{DistributedLong, ValueWatch};
+use atomix::{DistributedLong, Transaction, ValueWatch};
 use axum::http::StatusCode;
 use axum::response::Response;
 use futures_util::stream::unfold;
@@ -11,10 +11,11 @@ use utoipa_axum::routes;
 use super::{Read, consistency};
 use crate::callers::Caller;
 use crate::events::{self, Content, Event, Resume};
+use crate::fences::{FenceHeader, Fences};
 use crate::gateway::Routes;
 use crate::problem::{Code, Problem, Result};
 use crate::request::json::Json;
-use crate::request::{At, Fence, FenceHeader, NoParams, Params};
+use crate::request::{At, NoParams, Params};
 
 pub(super) fn routes() -> Routes {
     Routes::new()
@@ -31,8 +32,8 @@ struct Set {
     if_equals: Option<i64>,
 }
 
-fn fenced(number: DistributedLong, fence: Option<Fence>) -> DistributedLong {
-    fence.map(|Fence(token)| number.fenced(&token)).unwrap_or(number)
+fn fenced(number: DistributedLong, fences: &Fences) -> DistributedLong {
+    fences.first().map(|token| number.fenced(token)).unwrap_or(number)
 }
 
 /// Returns the number, which is 0 until it is first written.
@@ -55,11 +56,22 @@ async fn set_number(
     caller: Caller,
     At(path): At,
     Params(Set { if_equals }): Params<Set>,
-    fence: Option<Fence>,
+    fences: Fences,
     Json(new): Json<i64>,
 ) -> Result<StatusCode> {
+    let (caller, fences) = (&caller, &fences);
     let set = |number: DistributedLong| async move {
-        let number = fenced(number, fence);
+        if fences.are_several() {
+            let add = |txn: &Transaction| {
+                let number = number.within(txn);
+                if let Some(old) = if_equals {
+                    number.require_value(old);
+                }
+                number.set(new);
+            };
+            return fences.commit(caller, add).await;
+        }
+        let number = fenced(number, fences);
         match if_equals {
             None => Ok(number.set(new).await?),
             Some(old) if number.compare_and_set(old, new).await? => Ok(()),
@@ -81,10 +93,16 @@ async fn add_to_number(
     caller: Caller,
     At(path): At,
     _: NoParams,
-    fence: Option<Fence>,
+    fences: Fences,
     Json(delta): Json<i64>,
 ) -> Result<Json<i64>> {
-    let add = |number: DistributedLong| async move { Ok(fenced(number, fence).add_and_get(delta).await?) };
+    let (caller, fences) = (&caller, &fences);
+    let add = |number: DistributedLong| async move {
+        if fences.are_several() {
+            return Ok(fences.commit(caller, |txn| number.within(txn).add(delta)).await?.get()?);
+        }
+        Ok(fenced(number, fences).add_and_get(delta).await?)
+    };
     caller.create(&path, add).await.map(Json)
 }
 

@@ -10,6 +10,7 @@ use utoipa_axum::routes;
 
 use crate::callers::Caller;
 use crate::events::{self, Content, Event, Resume};
+use crate::fences::{FenceHeader, Fences, create_fenced};
 use crate::gateway::Routes;
 use crate::problem::Result;
 use crate::request::json::{Data, Json};
@@ -31,19 +32,30 @@ struct Published {
 
 /// Publishes a message to the topic's current subscribers.
 ///
-/// A slow HTTP subscriber never delays a publisher. To fence a message, publish it in a transaction.
-#[utoipa::path(post, path = "/v1/topics/messages/{*path}", tag = "topics", params(At), request_body = Data, responses(
+/// A slow HTTP subscriber never delays a publisher.
+#[utoipa::path(post, path = "/v1/topics/messages/{*path}", tag = "topics", params(At, FenceHeader),
+    request_body = Data, responses(
     (status = 200, description = "The message was published", body = Published),
 ))]
 async fn publish(
     caller: Caller,
     At(path): At,
     _: NoParams,
+    fences: Fences,
     Json(message): Json<Data>,
 ) -> Result<Json<Published>> {
-    let message = &message.0;
-    let publish = |topic: Topic| async move { Ok(topic.with(Delivery::Sequential).publish(message).await?) };
-    let subscriptions = caller.create(&path, publish).await?;
+    let (caller, fences, message) = (&caller, &fences, &message.0);
+    let publish = |topic: Topic| async move {
+        let topic = topic.with(Delivery::Sequential);
+        if fences.are_several() {
+            return Ok(fences.commit(caller, |txn| topic.within(txn).publish(message)).await?.get()?);
+        }
+        Ok(topic.publish(message).await?)
+    };
+    let subscriptions = match fences.first() {
+        Some(token) => create_fenced::<Topic, _, _>(caller, &path, token, |it| publish(it.wrap())).await?,
+        None => caller.create(&path, publish).await?,
+    };
     Ok(Json(Published { subscriptions }))
 }
 

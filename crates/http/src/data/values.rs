@@ -3,10 +3,11 @@
 use atomix::resource::encoding::Any;
 use atomix::variables::value::op::When;
 use atomix::variables::value::write_versioned;
-use atomix::{DistributedValue, ValueError, Values, Version};
+use atomix::{DistributedValue, Transaction, ValueError, Values, Version};
 use axum::http::StatusCode;
 use axum::response::Response;
 use futures_util::stream::unfold;
+use futures_util::{FutureExt, TryFutureExt};
 use serde::Deserialize;
 use utoipa::IntoParams;
 use utoipa_axum::routes;
@@ -14,10 +15,11 @@ use utoipa_axum::routes;
 use super::{Lifetime, Read, Written, consistency, time_to_live, with_stored_types, written};
 use crate::callers::Caller;
 use crate::events::{self, Content, Event, Resume};
+use crate::fences::{FenceHeader, Fences};
 use crate::gateway::Routes;
 use crate::problem::{Code, Problem, Result};
 use crate::request::json::{Data, Json};
-use crate::request::{At, Condition, ConditionHeaders, Fence, FenceHeader, NoParams, Params, ReadCondition};
+use crate::request::{At, Condition, ConditionHeaders, NoParams, Params, ReadCondition};
 
 type Variable = DistributedValue<Any>;
 
@@ -45,8 +47,8 @@ fn absent(path: &str) -> Problem {
     Problem::new(Code::NotFound, format!("{path} has no value"))
 }
 
-fn fenced(variable: Variable, fence: Option<Fence>) -> Variable {
-    fence.map(|Fence(token)| variable.fenced(&token)).unwrap_or(variable)
+fn fenced(variable: Variable, fences: &Fences) -> Variable {
+    fences.first().map(|token| variable.fenced(token)).unwrap_or(variable)
 }
 
 fn problem(error: ValueError) -> Problem {
@@ -56,7 +58,12 @@ fn problem(error: ValueError) -> Problem {
     }
 }
 
-async fn write(variable: Variable, value: Option<&Any>, condition: Condition) -> Result<(Version, bool)> {
+async fn write(
+    (caller, fences): (&Caller, &Fences),
+    variable: Variable,
+    value: Option<&Any>,
+    condition: Condition,
+) -> Result<(Version, bool)> {
     let when = match condition {
         Condition::None => When::Always,
         Condition::Absent => When::Absent,
@@ -67,6 +74,29 @@ async fn write(variable: Variable, value: Option<&Any>, condition: Condition) ->
             ));
         }
     };
+    if fences.are_several() {
+        let add = |txn: &Transaction| {
+            let within = variable.within(txn);
+            let read = (condition == Condition::None).then(|| match value {
+                // This read only decides between status 200 and 201. Keep it out of the transaction, or else
+                // frequent writes by others could make it conflict forever.
+                Some(_) => variable.get_versioned().map_err(Problem::from).boxed(),
+                None => within.get_versioned().map_err(Problem::from).boxed(),
+            });
+            match condition {
+                Condition::None | Condition::Present => {}
+                Condition::Absent => _ = within.require_absent(),
+                Condition::Version(version) => _ = within.require_version(version.into()),
+            }
+            match value {
+                Some(value) => _ = within.set(value),
+                None => _ = within.clear(),
+            }
+            read.map(|read| read.map_ok(|stored| stored.is_some()))
+        };
+        return fences.replace(caller, condition, add).await;
+    }
+    let variable = fenced(variable, fences);
     write_versioned(&variable, value, when).await.map_err(problem)?.ok_or_else(|| condition.failed())
 }
 
@@ -107,17 +137,17 @@ async fn set_value(
     At(path): At,
     Params(params): Params<Set>,
     condition: Condition,
-    fence: Option<Fence>,
+    fences: Fences,
     Json(Data(value)): Json<Data>,
 ) -> Result<Response> {
     let ttl = time_to_live(params.ttl_ms)?;
-    let value = &value;
+    let (value, writer) = (&value, (&caller, &fences));
     let set = |variable: Variable| async move {
         let read = || async { Ok(variable.get_versioned().await?) };
         let converted = with_stored_types(value, params.keep_types, condition, read).await?;
         let variable = ttl.map(|ttl| variable.with_ttl(ttl)).unwrap_or(variable);
         let variable = if params.keep_ttl == Some(true) { variable.keeping_ttl() } else { variable };
-        write(fenced(variable, fence), Some(converted.as_ref().unwrap_or(value)), condition).await
+        write(writer, variable, Some(converted.as_ref().unwrap_or(value)), condition).await
     };
     caller.create(&path, set).await.map(written)
 }
@@ -134,9 +164,9 @@ async fn clear_value(
     At(path): At,
     _: NoParams,
     condition: Condition,
-    fence: Option<Fence>,
+    fences: Fences,
 ) -> Result<StatusCode> {
-    let clear = |variable: Variable| write(fenced(variable, fence), None, condition);
+    let clear = |variable: Variable| write((&caller, &fences), variable, None, condition);
     let had_value = match caller.find(&path, clear).await? {
         Some((_, had_value)) => had_value,
         None => condition.of_missing()?,
@@ -165,12 +195,14 @@ async fn set_value_ttl(
     caller: Caller,
     At(path): At,
     _: NoParams,
-    fence: Option<Fence>,
+    fences: Fences,
     Json(lifetime): Json<Lifetime>,
 ) -> Result<StatusCode> {
     let ttl = time_to_live(lifetime.ttl_ms)?;
+    let fences = &fences;
     let renew = |variable: Variable| async move {
-        let variable = fenced(variable, fence);
+        fences.check_others(|txn| _ = variable.within(txn).require_absent()).await?;
+        let variable = fenced(variable, fences);
         match ttl {
             Some(ttl) => variable.renew(ttl).await.map_err(problem),
             None => variable.persist().await.map_err(problem),

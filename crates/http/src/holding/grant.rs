@@ -13,7 +13,6 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::json::TaskNumber;
-use crate::request::Fence;
 use crate::request::json::Data;
 
 /// The grant that a caller requests.
@@ -179,7 +178,7 @@ impl Grant {
             valid_for_ms: 0,
             token: fence.map(|fence| TaskNumber(fence.token.0)),
             token_text: fence.map(|fence| fence.token.0.to_string()),
-            fence: fence.map(|fence| Fence(fence).to_string()),
+            fence: fence.map(|fence| fence.to_string()),
             member: None,
             task: None,
             task_text: None,

@@ -52,6 +52,7 @@ pub(super) struct Opened {
     pub(super) id: String,
     pub(super) number: u64,
     pub(super) valid_for_ms: u64,
+    pub(super) cluster: Option<String>,
 }
 
 pub(super) fn random() -> Result<u64> {

@@ -57,6 +57,8 @@ struct OpenedSession {
     /// How long the session remains valid, in milliseconds. Measure this from just before you sent the
     /// request.
     valid_for_ms: u64,
+    /// The cluster's ID, as in `GET /v1/cluster/status`. The session's fences only work in this cluster.
+    cluster: Option<String>,
 }
 
 /// Opens a session.
@@ -91,8 +93,8 @@ async fn open_session(
     reported.program = settings.program.unwrap_or_default();
     reported.host = settings.host.unwrap_or_default();
     reported.pid = settings.pid;
-    let Opened { id, number, valid_for_ms } = Sessions::open(&caller, ttl, &reported).await?;
-    let opened = OpenedSession { session: id, number, ttl_ms: milliseconds(ttl), valid_for_ms };
+    let Opened { id, number, valid_for_ms, cluster } = Sessions::open(&caller, ttl, &reported).await?;
+    let opened = OpenedSession { session: id, number, ttl_ms: milliseconds(ttl), valid_for_ms, cluster };
     Ok((StatusCode::CREATED, Json(opened)))
 }
 

@@ -8,10 +8,11 @@ use utoipa_axum::routes;
 
 use super::Queue;
 use crate::callers::Caller;
+use crate::fences::{FenceHeader, Fences};
 use crate::gateway::Routes;
 use crate::problem::{Code, Problem, Result};
 use crate::request::json::{Data, Json};
-use crate::request::{At, Fence, FenceHeader, NoParams};
+use crate::request::{At, NoParams};
 
 pub(super) fn routes() -> Routes {
     let writes = Routes::new().routes(routes!(push_item)).routes(routes!(pop_item));
@@ -29,8 +30,8 @@ struct ItemCounts {
     dead: u64,
 }
 
-fn fenced(queue: Queue, fence: Option<Fence>) -> Queue {
-    fence.map(|Fence(token)| queue.fenced(&token)).unwrap_or(queue)
+fn fenced(queue: Queue, fences: &Fences) -> Queue {
+    fences.first().map(|token| queue.fenced(token)).unwrap_or(queue)
 }
 
 /// Adds an item to the end of the queue, creating the queue if it doesn't exist.
@@ -43,11 +44,16 @@ async fn push_item(
     caller: Caller,
     At(path): At,
     _: NoParams,
-    fence: Option<Fence>,
+    fences: Fences,
     Json(item): Json<Data>,
 ) -> Result<StatusCode> {
-    let item = &item.0;
-    let push = |queue: Queue| async move { Ok(fenced(queue, fence).push(item).await?) };
+    let (caller, fences, item) = (&caller, &fences, &item.0);
+    let push = |queue: Queue| async move {
+        if fences.are_several() {
+            return fences.commit(caller, |txn| _ = queue.within(txn).push(item)).await;
+        }
+        Ok(fenced(queue, fences).push(item).await?)
+    };
     caller.create(&path, push).await.map(|()| StatusCode::NO_CONTENT)
 }
 
@@ -58,8 +64,14 @@ async fn push_item(
     (status = 200, description = "The item", body = Data),
     (status = 204, description = "No item is waiting"),
 ))]
-async fn pop_item(caller: Caller, At(path): At, _: NoParams, fence: Option<Fence>) -> Result<Response> {
-    let pop = |queue: Queue| async move { Ok(fenced(queue, fence).pop().await?) };
+async fn pop_item(caller: Caller, At(path): At, _: NoParams, fences: Fences) -> Result<Response> {
+    let (caller, fences) = (&caller, &fences);
+    let pop = |queue: Queue| async move {
+        if fences.are_several() {
+            return Ok(fences.commit(caller, |txn| queue.within(txn).pop()).await?.get()?);
+        }
+        Ok(fenced(queue, fences).pop().await?)
+    };
     Ok(match caller.create(&path, pop).await? {
         Some(item) => Json(Data(item)).into_response(),
         None => StatusCode::NO_CONTENT.into_response(),

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use atomix::Index;
 use atomix::queue::TaskOptions;
-use atomix::queue::op::{NAME_BYTES, Selector};
+use atomix::queue::op::{NAME_BYTES, Peek, Selector};
+use atomix::resource::Handle;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
@@ -14,6 +15,7 @@ use utoipa_axum::routes;
 
 use super::TaskQueue;
 use crate::callers::Caller;
+use crate::fences::{FenceHeader, Fences, create_fenced};
 use crate::gateway::Routes;
 use crate::json::{MAX_EXACT, TaskNumber};
 use crate::problem::{Code, Problem, Result};
@@ -185,30 +187,42 @@ fn affected(tasks: Option<u64>) -> Response {
 }
 
 /// Submits a task. Creates the queue with the default settings if it doesn't exist.
-#[utoipa::path(post, path = "/v1/tasks/submit/{*path}", tag = "tasks", params(At, Submit), request_body = Data,
-    responses(
+#[utoipa::path(post, path = "/v1/tasks/submit/{*path}", tag = "tasks", params(At, Submit, FenceHeader),
+    request_body = Data, responses(
     (status = 200, description = "A task with the same key already exists, so nothing was added",
         body = SubmittedTask),
     (status = 201, description = "The task was added", body = SubmittedTask),
-    (status = 409, description = "The queue is full"),
+    (status = 409, description = "The queue is full, or a fence is out of date"),
 ))]
 async fn submit_task(
     caller: Caller,
     At(path): At,
     Params(params): Params<Submit>,
+    fences: Fences,
     Json(task): Json<Data>,
 ) -> Result<(StatusCode, Json<SubmittedTask>)> {
     let is_tracked = params.keep_outcome == Some(true);
     let options = params.options()?;
-    let (task, options) = (&task.0, &options);
+    let (caller, fences, task, options) = (&caller, &fences, &task.0, &options);
     let submit = |tasks: TaskQueue| async move {
         Ok(if is_tracked {
             tasks.submit_tracked(task, options.clone()).await?
+        } else if fences.are_several() {
+            fences.commit(caller, |txn| tasks.within(txn).submit_with(task, options.clone())).await?.get()?
         } else {
             tasks.submit_with(task, options.clone()).await?
         })
     };
-    let submitted = caller.create(&path, submit).await?;
+    let submit_fenced = |queue: Handle<atomix::queue::Queue>| async move {
+        if is_tracked {
+            fences.check_others(|txn| queue.within(txn).require("peek", &Peek {}, &None)).await?;
+        }
+        submit(queue.wrap()).await
+    };
+    let submitted = match fences.first() {
+        Some(token) => create_fenced::<TaskQueue, _, _>(caller, &path, token, submit_fenced).await?,
+        None => caller.create(&path, submit).await?,
+    };
     let status = if submitted.is_new { StatusCode::CREATED } else { StatusCode::OK };
     let id = submitted.id.0;
     Ok((

@@ -1,8 +1,6 @@
-//! Headers that make a request conditional on a version or a fencing token.
+//! Headers that make a request conditional on a version.
 
-use std::fmt;
-
-use atomix::{FencingToken, Index, Version};
+use atomix::{Index, Version};
 use axum::extract::FromRequestParts;
 use axum::http::header::{ETAG, IF_MATCH, IF_NONE_MATCH};
 use axum::http::request::Parts;
@@ -11,8 +9,6 @@ use axum::response::{IntoResponse, Response};
 use utoipa::IntoParams;
 
 use crate::problem::{Code, Problem, Result};
-
-pub(super) const FENCE: HeaderName = HeaderName::from_static("atomix-fence");
 
 /// Returns the `ETag` header for a version.
 pub(crate) fn entity_tag(version: Version) -> [(HeaderName, String); 1] {
@@ -135,48 +131,6 @@ fn version_in(tag: &str) -> Option<Index> {
         name.starts_with(|c: char| c.is_ascii_alphabetic()) && !name.contains([',', '"', ' ', '\t'])
     };
     version.parse().ok().filter(|_| suffix.is_empty() || name.is_some_and(is_name)).map(Index)
-}
-
-/// A fencing token in the format that grants and the `Atomix-Fence` header use: the lock's ID, a dot, and the
-/// token.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Fence(pub(crate) FencingToken);
-
-/// Describes the header that `Option<Fence>` reads, for the OpenAPI document.
-#[derive(IntoParams)]
-#[into_params(parameter_in = Header)]
-#[expect(dead_code, reason = "the field is only used to generate the OpenAPI document")]
-pub(crate) struct FenceHeader {
-    /// The `fence` string that you received with a lock or leadership. The cluster rejects the write if there
-    /// has been a newer holder.
-    #[param(rename = "Atomix-Fence", nullable = false, pattern = r"^[0-9]+\.[0-9]+$")]
-    fence: Option<String>,
-}
-
-impl Fence {
-    pub(crate) fn parse(text: &str) -> Result<Self> {
-        let token = text.parse().map_err(|_| {
-            Problem::malformed(
-                "the fence is invalid: use the `fence` string that was returned when you acquired the \
-                 lock",
-            )
-        })?;
-        Ok(Fence(token))
-    }
-}
-
-impl fmt::Display for Fence {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-impl<S: Send + Sync> axum::extract::OptionalFromRequestParts<S> for Fence {
-    type Rejection = Problem;
-
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Option<Self>> {
-        single(&parts.headers, &FENCE)?.map(Fence::parse).transpose()
-    }
 }
 
 /// Returns a header's trimmed value. Fails if the header is repeated or isn't ASCII.

@@ -25,7 +25,7 @@ use utoipa::IntoParams;
 use utoipa::openapi::RefOr;
 
 use super::body_budget::BodyBudget;
-use super::conditions::{FENCE, single};
+use super::conditions::single;
 use super::{At, json};
 use crate::callers::Caller;
 use crate::gateway::{Routes, Shared};
@@ -215,12 +215,13 @@ fn key_of(parts: &Parts) -> Result<&str> {
 }
 
 fn keyed_request(caller: &Caller, key: &str, parts: &Parts, body: &[u8]) -> KeyedRequest {
-    let [if_match, if_none_match, fence] = [IF_MATCH, IF_NONE_MATCH, FENCE]
-        .map(|name| parts.headers.get(name).map_or(&[][..], HeaderValue::as_bytes));
+    let fences = crate::fences::header_of(&parts.headers);
+    let [if_match, if_none_match] =
+        [IF_MATCH, IF_NONE_MATCH].map(|name| parts.headers.get(name).map_or(&[][..], HeaderValue::as_bytes));
     // This path excludes any prefix under which the application nested the router.
     let [method, path, query] =
         [parts.method.as_str(), parts.uri.path(), parts.uri.query().unwrap_or_default()].map(str::as_bytes);
-    let request = [method, path, query, if_match, if_none_match, fence, body];
+    let request = [method, path, query, if_match, if_none_match, &fences, body];
     KeyedRequest::new(&[caller.identity().as_bytes(), key.as_bytes()], &request)
 }
 

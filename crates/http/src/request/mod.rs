@@ -24,9 +24,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
 use self::body_budget::BodyBudget;
-pub(crate) use self::conditions::{
-    Condition, ConditionHeaders, Fence, FenceHeader, ReadCondition, entity_tag, single,
-};
+pub(crate) use self::conditions::{Condition, ConditionHeaders, ReadCondition, entity_tag, single};
 use self::long_requests::{Place, is_stream};
 pub(crate) use self::origin::Hosts;
 pub(crate) use self::params::{At, NoParams, Params, whole_number};

@@ -7,9 +7,10 @@ mod watch;
 
 use atomix::collections::map::{When, write_versioned};
 use atomix::resource::encoding::Any;
-use atomix::{DistributedMap, MapError, Version};
+use atomix::{DistributedMap, MapError, Transaction, Version};
 use axum::http::StatusCode;
 use axum::response::Response;
+use futures_util::TryFutureExt;
 use serde::Deserialize;
 use utoipa::IntoParams;
 use utoipa_axum::routes;
@@ -17,10 +18,11 @@ use utoipa_axum::routes;
 use self::spelling::{absent, reject_lookalike, with_hint};
 use super::{Freshness, Lifetime, Written, consistency, time_to_live, with_stored_types, written};
 use crate::callers::Caller;
+use crate::fences::{FenceHeader, Fences};
 use crate::gateway::Routes;
 use crate::problem::{Problem, Result};
 use crate::request::json::{Data, Json, parse};
-use crate::request::{At, Condition, ConditionHeaders, Fence, FenceHeader, Params, ReadCondition};
+use crate::request::{At, Condition, ConditionHeaders, Params, ReadCondition};
 
 type Map = DistributedMap<Any, Any>;
 
@@ -78,8 +80,8 @@ fn key_of(text: &str, is_json: Option<bool>) -> Result<Any> {
     }
 }
 
-fn fenced(map: Map, fence: Option<Fence>) -> Map {
-    fence.map(|Fence(token)| map.fenced(&token)).unwrap_or(map)
+fn fenced(map: Map, fences: &Fences) -> Map {
+    fences.first().map(|token| map.fenced(token)).unwrap_or(map)
 }
 
 fn problem(error: MapError) -> Problem {
@@ -89,7 +91,32 @@ fn problem(error: MapError) -> Problem {
     }
 }
 
-async fn write(map: Map, key: &Any, value: Option<&Any>, condition: Condition) -> Result<(Version, bool)> {
+async fn write(
+    (caller, fences): (&Caller, &Fences),
+    map: Map,
+    key: &Any,
+    value: Option<&Any>,
+    condition: Condition,
+) -> Result<(Version, bool)> {
+    if fences.are_several() {
+        let add = |txn: &Transaction| {
+            let map = map.within(txn);
+            let read = (condition == Condition::None).then(|| map.contains_key(key).map_err(Problem::from));
+            match condition {
+                Condition::None => {}
+                Condition::Absent => _ = map.require_absent(key),
+                Condition::Present => _ = map.require_present(key),
+                Condition::Version(version) => _ = map.require_version(key, version.into()),
+            }
+            match value {
+                Some(value) => _ = map.put(key, value),
+                None => _ = map.remove(key),
+            }
+            read
+        };
+        return fences.replace(caller, condition, add).await;
+    }
+    let map = fenced(map, fences);
     let when = match condition {
         Condition::None => When::Always,
         Condition::Absent => When::Absent,
@@ -138,12 +165,12 @@ async fn put_entry(
     At(path): At,
     Params(params): Params<Put>,
     condition: Condition,
-    fence: Option<Fence>,
+    fences: Fences,
     Json(Data(value)): Json<Data>,
 ) -> Result<Response> {
     let key = key_of(&params.key, params.json_key)?;
     let ttl = time_to_live(params.ttl_ms)?;
-    let (key, value, path) = (&key, &value, &path);
+    let (key, value, path, writer) = (&key, &value, &path, (&caller, &fences));
     let put = |map: Map| async move {
         if params.json_key.is_none() {
             reject_lookalike(&map, path, key).await?;
@@ -152,7 +179,7 @@ async fn put_entry(
         let converted = with_stored_types(value, params.keep_types, condition, read).await?;
         let map = ttl.map(|ttl| map.with_ttl(ttl)).unwrap_or(map);
         let map = if params.keep_ttl == Some(true) { map.keeping_ttl() } else { map };
-        write(fenced(map, fence), key, Some(converted.as_ref().unwrap_or(value)), condition).await
+        write(writer, map, key, Some(converted.as_ref().unwrap_or(value)), condition).await
     };
     match caller.create(path, put).await {
         Ok(outcome) => Ok(written(outcome)),
@@ -173,10 +200,10 @@ async fn remove_entry(
     At(path): At,
     Params(params): Params<Key>,
     condition: Condition,
-    fence: Option<Fence>,
+    fences: Fences,
 ) -> Result<StatusCode> {
     let key = key_of(&params.key, params.json_key)?;
-    let remove = |map: Map| write(fenced(map, fence), &key, None, condition);
+    let remove = |map: Map| write((&caller, &fences), map, &key, None, condition);
     let had_value = match caller.find(&path, remove).await {
         Ok(Some((_, had_value))) => had_value,
         Ok(None) => condition.of_missing()?,
@@ -213,13 +240,15 @@ async fn set_entry_ttl(
     caller: Caller,
     At(path): At,
     Params(params): Params<Key>,
-    fence: Option<Fence>,
+    fences: Fences,
     Json(lifetime): Json<Lifetime>,
 ) -> Result<StatusCode> {
     let key = &key_of(&params.key, params.json_key)?;
     let ttl = time_to_live(lifetime.ttl_ms)?;
+    let fences = &fences;
     let renew = |map: Map| async move {
-        let map = fenced(map, fence);
+        fences.check_others(|txn| _ = map.within(txn).require_present(key)).await?;
+        let map = fenced(map, fences);
         match ttl {
             Some(ttl) => map.renew(key, ttl).await.map_err(problem),
             None => map.persist(key).await.map_err(problem),

@@ -13,10 +13,11 @@ use super::spelling::hint;
 use super::{Map, fenced, key_of, problem};
 use crate::callers::Caller;
 use crate::data::{Freshness, consistency};
+use crate::fences::{FenceHeader, Fences};
 use crate::gateway::Routes;
 use crate::problem::{Problem, Result};
 use crate::request::json::{Data, Json};
-use crate::request::{At, Fence, FenceHeader, Params};
+use crate::request::{At, Params};
 
 const PAGE_ENTRIES: u64 = 100;
 const MAX_PAGE_ENTRIES: u64 = 10_000;
@@ -199,7 +200,7 @@ async fn clear_map(
     caller: Caller,
     At(path): At,
     Params(clear): Params<Clear>,
-    fence: Option<Fence>,
+    fences: Fences,
 ) -> Result<StatusCode> {
     if !clear.all {
         return Err(Problem::malformed(
@@ -207,6 +208,12 @@ async fn clear_map(
              /v1/maps/entry. If you really want to remove them all, add `all=true`",
         ));
     }
-    let clear = |map: Map| async move { fenced(map, fence).clear().await.map_err(problem) };
+    let (caller, fences) = (&caller, &fences);
+    let clear = |map: Map| async move {
+        if fences.are_several() {
+            return fences.commit(caller, |txn| _ = map.within(txn).clear()).await;
+        }
+        fenced(map, fences).clear().await.map_err(problem)
+    };
     caller.find(&path, clear).await.map(|_| StatusCode::NO_CONTENT)
 }

@@ -18,11 +18,12 @@ use utoipa_axum::routes;
 
 use self::schema::TransactionBody;
 use crate::callers::{Caller, Client};
+use crate::fences::{FenceHeader, Fences, not_held};
 use crate::gateway::Routes;
 use crate::problem::{Code, Problem, Reason, Result};
+use crate::request::NoParams;
 use crate::request::idempotency::{Writes, is_replay};
 use crate::request::json::{Data, Json};
-use crate::request::{Fence, FenceHeader, NoParams};
 use crate::transactions::{Answer, Handles, NotOpened, Place, Plan, Report, attempt, list};
 
 /// Lets a client that reads in several requests tell whether their results belong to one state.
@@ -55,10 +56,10 @@ enum Outcome<'a> {
     Unmet(&'a Place),
 }
 
-/// A transaction, along with the fencing token and idempotency key from the request's headers.
+/// A transaction, along with the fencing tokens and idempotency key from the request's headers.
 struct Run<'a> {
     plan: &'a Plan,
-    fence: Option<Fence>,
+    fences: Fences,
     keyed: Option<&'a KeyedRequest>,
 }
 
@@ -76,7 +77,7 @@ struct Run<'a> {
         headers(("Atomix-Read-Version" = u64, description = "For a transaction without `then` operations, \
             the version of the state that it read. That state includes all writes with this version or a \
             lower one, and no others"))),
-    (status = 409, description = "An operation was rejected, the lock or leadership in `Atomix-Fence` is \
+    (status = 409, description = "An operation was rejected, a guard in `Atomix-Fence` is \
         no longer held, or a write with a version condition needs `tagged=true` to keep the stored types"),
     (status = 412, description = "A condition wasn't met, or the task in `tasks done` is no longer held. \
         `unmet` identifies the part of the transaction that failed, such as `if[0]`"),
@@ -84,13 +85,13 @@ struct Run<'a> {
 async fn run_transaction(
     caller: Caller,
     _: NoParams,
-    fence: Option<Fence>,
+    fences: Fences,
     Json(Data(json)): Json<Data>,
 ) -> Result<Response> {
     let plan = parse(&json)?;
     let written = plan.first_effect().map(|place| place.path.clone());
     let keyed = caller.keyed.as_ref().filter(|_| written.is_some());
-    let response = match (Run { plan: &plan, fence, keyed }).until_decided(&caller).await {
+    let response = match (Run { plan: &plan, fences, keyed }).until_decided(&caller).await {
         Ok(Outcome::Done(report)) => done(&report, keyed),
         Ok(Outcome::Unmet(place)) => {
             let cause = if place.completes_task() {
@@ -167,10 +168,7 @@ impl<'a> Run<'a> {
             };
             let Some(place) = error.part().and_then(|part| self.plan.place_of(part)) else {
                 return Err(match error {
-                    TransactionError::Unmet(_) => Problem::new(
-                        Code::Fenced,
-                        "not done: the lock or leadership in `Atomix-Fence` is no longer held",
-                    ),
+                    TransactionError::Unmet(_) => not_held(),
                     error => error.into(),
                 });
             };
@@ -207,7 +205,7 @@ impl<'a> Run<'a> {
         Err(blame(place, problem))
     }
 
-    /// Adds the request's idempotency key and fencing token to the transaction.
+    /// Adds the request's idempotency key and fencing tokens to the transaction.
     ///
     /// The results of the reads are stored as the idempotency record's note, because a retry can no longer
     /// read the state from before the writes.
@@ -215,9 +213,7 @@ impl<'a> Run<'a> {
         if let Some(keyed) = self.keyed {
             txn.set_key(keyed);
         }
-        if let Some(Fence(token)) = &self.fence {
-            txn.require_held(token);
-        }
+        self.fences.require(txn);
         if let Some(keyed) = self.keyed {
             // Store the read results in the idempotency record. A replay can skip this, because it returns
             // the results that the original request stored.

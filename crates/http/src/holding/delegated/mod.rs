@@ -45,6 +45,7 @@ pub(super) async fn open(caller: &Caller, connection: Connection) -> Result<Open
     holding_client.can_contend().await?;
     let id = Id::make(cluster.id(), *ttl)?;
     let Id { key, .. } = Id::read(&id, &identity).expect("a newly created session ID should be valid");
+    let cluster_id = cluster.cluster().map(|id| id.to_string());
     let max = caller.shared.limits.sessions;
     let share = account.share_of(max);
     let terms = Terms {
@@ -62,7 +63,7 @@ pub(super) async fn open(caller: &Caller, connection: Connection) -> Result<Open
             cluster.set_outlived(true);
             cluster.begin_closing();
             let valid_for_ms = milliseconds(shorten_for_drift(Duration::from_millis(renewal.valid_ms)));
-            Ok(Opened { id, number: key.session.0, valid_for_ms })
+            Ok(Opened { id, number: key.session.0, valid_for_ms, cluster: cluster_id })
         }
         Answer::Full(Shortage::CallerSessions) => Err(refusals::too_many_own_sessions(share, max)),
         Answer::Full(_) => Err(refusals::too_many_sessions(max)),
