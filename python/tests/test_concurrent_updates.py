@@ -54,7 +54,8 @@ async def test_each_caller_writes_with_its_own_ttl_and_fence(relay: Relay, path:
         names, lock = far.value(path, Names), far.lock(f"{path}/lock")
         stale = await lock.acquire()
         await stale.release()
-        await names.fenced(await lock.acquire()).set([])
+        async with lock as guard:
+            await names.fenced(guard).set([])
         results = await outcomes(
             names.update(adding("a")),
             names.fenced(stale).update(adding("late")),

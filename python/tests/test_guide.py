@@ -61,8 +61,9 @@ def test_the_commands_use_the_port_that_the_cluster_is_started_on() -> None:
     assert set(re.findall(r"--cluster 127.0.0.1:(\d+)", page)) == set(started)
 
 
-def test_the_fault_example_fails_without_its_fence(tmp_path: Path) -> None:
-    unfenced = PROGRAMS["faults"].replace(".fenced(guard)", "").replace("save_report", "save_unfenced")
+def test_the_fault_example_fails_without_its_lock(tmp_path: Path) -> None:
+    unfenced = PROGRAMS["faults"].replace("with atomix.lock(", "with nullcontext(")
+    unfenced = "from contextlib import nullcontext\n" + unfenced.replace("save_report", "save_unfenced")
     output = run_pytest(tmp_path, PROGRAMS["faults"] + unfenced.replace("test_a_late", "test_an_unfenced"))
     assert "1 failed, 1 passed in" in output and "assert 'late' == 'new'" in output, output
     assert "FAILED test_user.py::test_an_unfenced" in output, output
@@ -129,7 +130,7 @@ def test_a_new_installation_runs_the_programs(
         code = left.pop(name).replace("http://127.0.0.1:8700", url)
         return stack.enter_context(running(python, "-uc", code, cwd=tmp_path, stdout=subprocess.PIPE))
 
-    for name in ("readme", "package", "lock", "data", "producer", "transfer", "asyncio"):
+    for name in ("readme", "package", "lock", "unfenced", "data", "producer", "transfer", "asyncio"):
         assert start(name).wait(WAIT) == 0, name
     assert read_line(start("leader")).startswith("leading")
     assert read_line(start("watch")) == "added tea {'cents': 310}"

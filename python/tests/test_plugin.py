@@ -162,6 +162,7 @@ def test_subprocess(atomix_faults):
         ask("(guard := client.lock('/lock').acquire()), (news := client.topic('/news').subscribe())")
         atomix_faults.expire_sessions()
         assert ask("guard.check()") == "Lost" and atomix_faults.other.lock("/lock").try_acquire()
+        assert ask("client.number('/n').add()") == "Lost" and ask("guard.release()") == "None"
         atomix_faults.break_streams()
         assert ask("news.next(0)") == "Lagged"
         atomix_faults.lose_responses()

@@ -12,6 +12,7 @@ RULES = [
     (r"\bawait ", ""),
     (r"\b__a(enter|exit|iter)__\b", r"__\1__"),
     (r"\bAsyncIterator\b", "Iterator"),
+    (r"-> Coroutine\[Any, Any, (.+)]:", r"-> \1:"),
     (r"\bAwaitable\[(\w+)]", r"\1"),
 ]
 

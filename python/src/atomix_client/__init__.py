@@ -17,6 +17,7 @@ Every duration is either a number of seconds or a `timedelta`. Errors from the c
 """
 
 from ._codec import Codec
+from ._core.guarding import unfenced
 from ._errors import (
     AtomixError,
     Closed,
@@ -142,4 +143,5 @@ __all__ = [
     "View",
     "Watch",
     "Worker",
+    "unfenced",
 ]

@@ -108,7 +108,7 @@ class Lost(AtomixError):
     Another client may have taken over, so you must stop the work that depends on it. The error message
     explains what happened.
 
-    A write inside the block of a lost lock, permit or leadership also raises this error. If the write was
+    A write that runs under a lost lock, permit, leadership or task also raises this error. If the write was
     already sent, and may have taken effect before the loss, the error is an `Unknown` as well.
     """
 

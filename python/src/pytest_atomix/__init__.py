@@ -127,12 +127,15 @@ def atomix_url(
     on first use rather than at import time. If the test uses a client that read `ATOMIX_URL` earlier, the
     request isn't sent and the test fails.
     """
+    from atomix_client._core.guarding import leave_guards
     from atomix_client._core.link import forget_rejections, isolation
 
     # Arm the guard here too, because the hook misses tests that use `request.getfixturevalue`.
     _shell_guard.arm()
     _atomix_server.reset()
     forget_rejections()
+    # A guard that an earlier test didn't release is now lost, and must not fence this test.
+    leave_guards(lambda _: True)
     monkeypatch.setattr(isolation, "is_url_replaced", True)
     for name in list(os.environ):
         if name.startswith(("ATOMIX_TOKEN", "ATOMIX_TLS_", "ATOMIX_CLUSTER")):

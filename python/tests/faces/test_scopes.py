@@ -1,4 +1,4 @@
-"""The block of a lock or a transaction restricts its own writes, and no others."""
+"""The block of a lock or a transaction restricts its own writes and those of the work that it starts."""
 
 import re
 from contextlib import suppress
@@ -7,16 +7,11 @@ from typing import Any
 import pytest
 
 from atomix_client import Fenced, Lost, NotDone, QueueSettings, Unknown
-from atomix_client.aio import Claim, Client, Grant, Transaction
+from atomix_client.aio import Claim, Client, Transaction
+from tests.faces.test_fencing import lose
 from tests.support.relay import Relay
 from tests.support.servers import WAIT, Dev
-from tests.support.tasks import together, until
-
-
-def lose(grant: Grant) -> None:
-    """Loses a grant without canceling its block, like a loss that asyncio hasn't delivered yet."""
-    grant._holding.on_loss = lambda: None
-    grant._holding.lose("a test says so")
+from tests.support.tasks import in_thread, prepare, together, until
 
 
 async def test_a_lost_block_rejects_only_its_own_writes(atomix: Client, dev: Dev, path: str) -> None:
@@ -39,19 +34,21 @@ async def test_a_lost_block_rejects_only_its_own_writes(atomix: Client, dev: Dev
                     for write in (number.add, other.number(number.path).add, commit, lambda: jobs.submit(1)):
                         with pytest.raises(Lost, match="changed nothing"):
                             await write()
-                    await together(number.add)
+                    with pytest.raises(Lost, match="changed nothing"):
+                        await prepare(number.add)()
+                    await in_thread(number.add)
                     assert await number.get() == 2 * count + 1
             await number.add()
     assert (await jobs.counts()).due == 0
 
 
-async def test_releasing_a_lost_lock_does_not_end_its_block(atomix: Client, path: str) -> None:
-    with pytest.raises(Lost, match="changed nothing"):
+async def test_releasing_a_lost_lock_frees_its_block_which_still_fails(atomix: Client, path: str) -> None:
+    with pytest.raises(Lost, match=r"says so$"):
         async with atomix.lock(path) as guard:
             lose(guard)
             await guard.release()
             await atomix.number(f"{path}/n").add()
-    assert await atomix.number(f"{path}/n").add() == 1
+    assert await atomix.number(f"{path}/n").get() == 1
 
 
 async def test_a_write_that_the_application_fenced_still_raises_fenced(atomix: Client, path: str) -> None:
@@ -96,14 +93,13 @@ async def test_the_cluster_rejects_a_write_before_the_client_knows_of_the_loss(
 
 
 async def test_a_fence_goes_only_where_it_can_be_checked(
-    atomix: Client, relay: Relay, path: str, monkeypatch: pytest.MonkeyPatch
+    relay: Relay, path: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with Client(relay.url) as far:
-        async with atomix.lock(path):
-            await far.number(f"{path}/n").add()
-        assert not any(b"Atomix-Fence" in request for request in relay.requests)
+        await far.number(f"{path}/n").add()
         async with far.lock(path) as guard:
-            await far.topic(f"{path}/t").publish(1)
+            await far.task_queue(f"{path}/t").pause()
+            assert not any(b"Atomix-Fence" in request for request in relay.requests)
             # The resource rejects this fence although the lock is held, as it does after too many locks.
             monkeypatch.setitem(guard._holding.grant, "fence", "1.1")
             assert await far.number(f"{path}/n").add() == 2
@@ -146,11 +142,13 @@ async def test_retries_stop_when_the_lock_is_lost(relay: Relay, path: str) -> No
             lose(guard)
 
         await together(submit, interfere)
+        async with far.lock(path):
+            with pytest.raises(Lost, match="changed nothing"):
+                await far.retry(errors[0])
         assert (await jobs.counts()).due == 0
-        assert (await far.retry(errors[0])).is_new
 
 
-async def test_a_lost_task_or_a_released_lock_blocks_no_write(atomix: Client, path: str) -> None:
+async def test_a_late_task_or_a_released_lock_blocks_no_write(atomix: Client, path: str) -> None:
     number, jobs = atomix.number(f"{path}/n"), atomix.task_queue(f"{path}/jobs", int)
     await jobs.configure(QueueSettings(patience=0.05))
     await jobs.submit(1)
@@ -189,16 +187,20 @@ async def test_a_transaction_block_rejects_a_write_that_it_could_not_undo(
     async def add(txn: Transaction) -> None:
         number.within(txn).add()
 
+    earlier = prepare(number.add)
     async with Client(dev.url) as other, atomix.transaction() as txn:
         for write in (number.add, lambda: jobs.submit(2), attempt.done, nest):
             with pytest.raises(RuntimeError, match="within"):
                 await write()
         assert await number.get() == 0
         await other.number(path).add()
-        await together(number.add)
+        started = prepare(number.add)
+        with pytest.raises(RuntimeError, match="within"):
+            await started()
+        await earlier()
         number.within(txn).add()
         await txn.commit()
-        await number.add()
+        await started()
     unentered = atomix.transaction()
     number.within(unentered).add()
     assert await number.add() == 5

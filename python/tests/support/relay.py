@@ -4,14 +4,17 @@ Unlike with that fixture, the client doesn't know of this proxy, so its real ret
 """
 
 import asyncio
+import re
 import socket
 import threading
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
 from pytest_atomix._proxy import Exchange, Peer, Proxy
 
 T = TypeVar("T")
+
+_NEWER_FENCES = re.compile(rb"^POST /v1/(tasks/submit|topics)/.*Atomix-Fence|Atomix-Fence: \S+,", re.DOTALL)
 
 
 class Relay(Proxy):
@@ -27,6 +30,11 @@ class Relay(Proxy):
         """Limits `own_response` to the requests that start with these bytes."""
         self.dropped_header = b""
         """The name of a request header that the relay doesn't forward."""
+        self.held_prefix: bytes | None = None
+        """Holds back the requests that start with these bytes, until it is reset."""
+        self.is_single_fence = False
+        """Whether to imitate a 0.2.0 gateway, which accepts one fence, and none on tasks or messages."""
+        self.on_lost_answer: Callable[[], object] = lambda: None
         self.requests: list[bytes] = []
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
@@ -78,6 +86,12 @@ class Relay(Proxy):
         if (own := self.own_response) and request.startswith(self.own_prefix):
             return exchange.client.writer.write(own)
         await asyncio.sleep(self.delay)
+        while self.held_prefix and request.startswith(self.held_prefix):
+            await asyncio.sleep(0.01)
+        if self.is_single_fence and _NEWER_FENCES.search(request):
+            exchange.headers = [
+                (name, b"?" if name == b"Atomix-Fence" else it) for name, it in exchange.headers
+            ]
         # A stream then resumes as at another server, which does not know its position.
         exchange.headers = [
             (name, b"other" if name == b"Last-Event-ID" else it) for name, it in exchange.headers
@@ -86,5 +100,6 @@ class Relay(Proxy):
         response, server = await exchange.forward()
         if self.answers_to_lose:
             self.answers_to_lose -= 1
+            self.on_lost_answer()
         else:
             await exchange.pass_back(response, server)

@@ -42,10 +42,6 @@ class HandlerScope(Scope):
         )
         return min(by_limit, max(by_patience, self._extended_until))
 
-    def _is_current(self) -> bool:
-        # Include the asyncio tasks that the handler starts, because it may submit with `asyncio.gather`.
-        return self.is_open()
-
 
 def note_submission() -> None:
     for handler in current(HandlerScope):

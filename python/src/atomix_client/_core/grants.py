@@ -114,6 +114,7 @@ class Grants:
                 # repeat the request, which returns the same grant with a fresh validity.
                 if kept - now() > session.validity / 2 and not session.is_ended:
                     holding.confirm(reply.data, reply.sent, session.valid_until)
+                    holding.cluster = session.cluster
                     holding.watch_clock(session.validity)
                     if holding.slot.take:
                         self._time_limits.watch(holding)
@@ -230,8 +231,11 @@ class Grants:
         return Job(work, self._transport.settings.timeout, lambda: Unknown(STALLED))
 
     async def _report(self, holding: Holding, result: str, body: Any) -> None:
-        session = self._owner(holding)
-        holding.end()
+        try:
+            session = self._owner(holding)
+        finally:
+            if not holding.is_inherited:
+                holding.end()
         query = {"grant": holding.grant["grant"]}
         request = session.request("POST", f"tasks/{result}{holding.slot.path}", query, body, is_write=True)
         reporting = session.give_back(holding, request)

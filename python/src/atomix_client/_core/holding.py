@@ -66,6 +66,12 @@ class Holding:
         self.reason: str | None = None
         """The metrics' name for the cause of the loss, or `None` if the application itself caused it."""
         self.is_ended = False
+        self.is_settled = False
+        """Whether the cluster has responded to the release, or never will."""
+        self.late_loss: str | None = None
+        """The cause of a loss that the client only learned of when it released the grant."""
+        self.cluster: str | None = None
+        """The ID of the cluster that made the grant. A 0.2.0 gateway doesn't report it."""
         self.is_completing = False
         """Whether a transaction may have completed the task."""
         self.is_spent = False

@@ -79,7 +79,9 @@ class Link:
     def __init__(self, settings: Settings, *, is_url_implicit: bool) -> None:
         self.settings = settings
         self.is_bystander = False
-        """Whether a test uses this client as if it were in another process, outside of our `with` blocks."""
+        """Whether a test uses this client as if it were in another process, where our guards don't apply."""
+        self.is_cluster: dict[str | None, bool] = {}
+        """For each cluster ID that we have asked about, whether it belongs to this client's cluster."""
         self._has_shell_url = is_url_implicit and not isolation.is_url_replaced
         self._by_process: dict[int, Connection] = {}
         finalize(self, _hang_up, self._by_process).atexit = False
@@ -90,8 +92,7 @@ class Link:
             check(self.settings.urls)
         return self._connection()
 
-    def is_same_cluster(self, other: "Link") -> bool:
-        """Returns whether two clients are known to use one cluster, because they share an address."""
+    def shares_address(self, other: "Link") -> bool:
         return not set(self.settings.urls).isdisjoint(other.settings.urls)
 
     def close(self) -> Job[None]:

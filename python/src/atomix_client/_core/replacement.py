@@ -4,10 +4,11 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any
 
-from .._errors import Fenced
+from .._errors import AtomixError
 from .._tagged import Verbatim
+from .guarding import GrantScope
 from .link import Link
-from .protection import Protection, grant_scopes
+from .protection import Protection
 from .request import Reply, Request
 
 
@@ -17,7 +18,7 @@ def unchanged(version: int | None) -> dict[str, str]:
 
 
 class Replacement:
-    """Reads and writes a map entry or a value for one caller. It must be created in that caller's thread."""
+    """Reads and writes a map entry or a value for one caller."""
 
     def __init__(
         self,
@@ -28,6 +29,7 @@ class Replacement:
         *,
         ttl_ms: int | None,
         fence: dict[str, str],
+        guards: list[GrantScope],
     ) -> None:
         self.transport = link.local.transport
         self._link = link
@@ -35,7 +37,7 @@ class Replacement:
         self._query = query
         self._ttl_ms = ttl_ms
         self._fence = fence
-        self._scopes = grant_scopes(link)
+        self._guards = guards
         self.place = (self._route, query.get("key"))
 
     async def read(self) -> Reply:
@@ -55,20 +57,21 @@ class Replacement:
         return replace(new, etag=str(reply.data["version"])) if reply.is_ok else None
 
     async def _send(self, request: Request, check: Callable[[], None]) -> Reply:
-        protection = request.protection = Protection(self._link, request, self._scopes)
+        protection = request.protection = Protection(self._link, request, self._guards)
 
         def check_both() -> None:
             protection.check()
             check()
 
         request.check = check_both
+        request.keyed()
         try:
-            try:
-                return await self.transport.call(request.keyed())
-            except Fenced:
-                if protection.fence is None:
-                    raise
-            await protection.give_up_fence()
-            return await self.transport.call(request.keyed())
+            while True:
+                try:
+                    return await self.transport.call(request)
+                except AtomixError as error:
+                    if not (recovery := protection.recover(error)):
+                        raise
+                await recovery
         finally:
             request.check = protection.check

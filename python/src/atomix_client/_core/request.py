@@ -7,7 +7,7 @@ attempts may have taken effect. A write that fails while in doubt raises `Unknow
 import json
 import re
 import secrets
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
 from typing import Any
@@ -20,6 +20,11 @@ from .endpoint import Address
 from .settings import Identity
 
 NO_BODY: Any = object()
+MAX_FENCES = 32
+"""The most fences that a gateway accepts with one write."""
+SINGLE_FENCE_ROUTES = ("maps/", "values/", "numbers/", "queues/push/", "queues/pop/", "transactions")
+"""The routes for which even a 0.2.0 gateway accepts one fence."""
+_FENCED_ROUTES = (*SINGLE_FENCE_ROUTES, "tasks/submit/", "topics/messages/")
 
 _VERDICTS = {"not-found", "condition-failed", "refused", "fenced", "wrong-kind", "lost"}
 """Error codes that give the cluster's final decision on a write, which also covers all earlier attempts."""
@@ -150,7 +155,9 @@ class Request:
         self.address: Address | None = None
         """The address that the latest attempt connected to, if it got that far."""
         self.parse: Callable[[Reply], Any] = lambda _: None
-        self.takes_fence = route.startswith(("maps/", "values/", "numbers/", "transactions"))
+        self.max_fences = MAX_FENCES if route.startswith(_FENCED_ROUTES) else 0
+        self.completes: Sequence[object] = ()
+        """The holdings of the tasks that the body completes."""
         self.is_fenced = False
         """Whether the body requires that a guard is held."""
         self.check: Callable[[], None] = lambda: None

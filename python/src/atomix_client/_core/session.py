@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
-from .._errors import AtomixError, Denied
+from .._errors import AtomixError, Denied, Lost
 from .._telemetry import is_measuring
 from .._time import now
 from .holding import ROUTES, Holding, Slot
@@ -21,6 +21,7 @@ class Session:
     def __init__(self, transport: Transport, opened: Reply) -> None:
         self._transport = transport
         self._id: str = opened.data["session"]
+        self.cluster: str | None = opened.data.get("cluster")
         self.validity: float = opened.data["valid_for_ms"] / 1000
         self.valid_until: float = opened.sent + self.validity
         self.is_ended = False
@@ -31,6 +32,7 @@ class Session:
         receive the old grant and its fencing token.
         """
         self._last_use = now()
+        self._is_closing = False
         spawn(self._keep_alive())
 
     @property
@@ -84,6 +86,7 @@ class Session:
     def forget(self, holding: Holding) -> None:
         if self.holdings.get(holding.slot) is holding:
             del self.holdings[holding.slot]
+        holding.is_settled = holding.is_ended
         self._last_use = now()
 
     def give_back(self, holding: Holding, report: Request | None = None) -> asyncio.Task[None]:
@@ -101,6 +104,12 @@ class Session:
                 await self._insist(report)
             else:
                 await self.release(holding)
+        except AtomixError as error:
+            # A session that expires while its release is being retried doesn't make that release a loss.
+            was_cut_short = self.is_ended and not self._is_closing and now() < holding.kept_until
+            if (isinstance(error, Lost) or was_cut_short) and not holding.is_completing:
+                holding.late_loss = "the cluster had already taken it away when it was released"
+            raise
         finally:
             self.forget(holding)
 
@@ -202,6 +211,7 @@ class Session:
 
     async def close(self) -> None:
         """Closes the session, which releases its grants. If the request fails, the session will expire."""
+        self._is_closing = True
         self._end("its client was closed", reason=None)
         with suppress(AtomixError):
             await self._transport.send(self.request("DELETE", "sessions/current"), now() + CLOSING_TIME, 1)

@@ -15,6 +15,7 @@ from .._failure import describe
 from .._measuring import AttemptMeter
 from .._records import Dead, Retry
 from .._time import Duration, milliseconds, now, seconds
+from . import _bridge
 from ._grant import Guard
 from ._handle import Handle
 from ._transaction import Transaction, Within
@@ -32,8 +33,9 @@ def _is_shortage(error: BaseException) -> bool:
 class Attempt(Guard, Generic[V]):
     """One run of a task, which a worker passes to your handler.
 
-    The task's payload is in `data`. An attempt is also a `Guard`, so you can call `check` between the steps
-    of a long task, or pass the attempt to a handle's `fenced` method.
+    The task's payload is in `data`. An attempt is also a `Guard`, so it fences your handler's writes, and you
+    can call `check` between the steps of a long task. An attempt that outlasts the queue's `patience` can
+    still write and report its result, unless another worker has taken the task.
 
     A worker reports the result of each attempt for you. If you got the attempt from `TaskQueue.take`, you
     must call `done`, `fail` or `release`, or use the attempt as a context manager. The context manager
@@ -135,6 +137,7 @@ class Attempt(Guard, Generic[V]):
                 sending the result in the background.
         """
         check_outside_transaction(self._link, "this completion of a task")
+        self._leave_scope()
         if self._holding.is_completing:
             # If the transaction committed, the release has no effect. Otherwise, it prevents a late commit.
             self._give_back("canceled")
@@ -158,6 +161,7 @@ class Attempt(Guard, Generic[V]):
             Unknown: The cluster didn't confirm the result within the client's `timeout`. The client keeps
                 sending the result in the background.
         """
+        self._leave_scope()
         body: dict[str, Any] = {"error": describe(error)}
         if isinstance(error, Dead):
             body["retry"] = False
@@ -166,6 +170,7 @@ class Attempt(Guard, Generic[V]):
         with self._meter.reporting("failed" if self._has_begun else "unreadable"):
             self._call(self._grants.report(self._holding, "fail", body))
 
+    @_bridge.runs_in_caller
     def release(self) -> None:
         """Returns the task to the queue without using up an attempt.
 
@@ -173,7 +178,8 @@ class Attempt(Guard, Generic[V]):
         """
         if not (self._holding.is_ended or self._holding.loss()):
             self._holding.is_spent = False
-        self._give_back("canceled")
+        self._leave_scope()
+        return self._give_back("canceled")
 
     def within(self, transaction: Transaction) -> "AttemptWithin":
         """Returns a handle that can complete this task as part of `transaction`."""
@@ -194,7 +200,7 @@ class Attempt(Guard, Generic[V]):
     def _give_back(self, result: str) -> None:
         if not self._holding.is_inherited:
             self._meter.finish("lost" if self._holding.loss() and self._holding.reason else result)
-        super().release()
+        self._release()
 
     def _leave(self, error: BaseException | None) -> None:
         if self._holding.is_ended:

@@ -13,6 +13,7 @@ from .._core.native import latch
 from .._time import now
 
 T = TypeVar("T")
+F = TypeVar("F", bound=Callable[..., object])
 
 _NEEDS_ASYNCIO = "the synchronous client can't run an `async` function: use AsyncClient"
 
@@ -36,6 +37,10 @@ def run(job: Job[T]) -> T:
 def sleep(seconds: float) -> None:
     # Look up `time.sleep` on each call, because gevent may patch it after this module is imported.
     time.sleep(seconds)
+
+
+def runs_in_caller(method: F) -> F:
+    return method
 
 
 def mutex() -> threading.Lock:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, TypeVar
 
 from .._codec import K, V, ValueType, codec_of
+from .._core.guarding import leave_guards
 from .._core.link import Link
 from .._core.settings import Credentials, File, Settings, parse_urls
 from .._core.transport import KEY_TIME, backoff
@@ -13,7 +14,7 @@ from .._errors import Conflict, Unknown
 from .._time import Duration, now, seconds
 from . import _bridge
 from ._coordination import Election, Group, Lock, Semaphore
-from ._handle import send_write
+from ._handle import find_guards, send_write
 from ._map import Map
 from ._rate_limiter import RateLimiter
 from ._tasks import TaskQueue
@@ -233,12 +234,12 @@ class Client:
         Raises:
             Unknown: The outcome is still unknown, or the write can't be resent because it has no idempotency
                 key. For example, `Attempt.done` doesn't use one.
-            Lost: The write was made in the block of a lock, permit or leadership that has been lost.
+            Lost: The write was made under a guard that has been lost, or this call is.
         """
         request = error._request
         if request is None or request.protection is None:
             raise error
-        request.protection.begin_retry()
+        request.protection.begin_retry(find_guards(self._link))
         return request.parse(send_write(self._link, request))
 
     def close(self) -> None:
@@ -247,6 +248,7 @@ class Client:
         This method returns within a few seconds, even if the cluster is unreachable. Later requests raise
         `Closed`. A client is also closed automatically when the interpreter exits normally.
         """
+        leave_guards(lambda guard: guard.link is self._link and not guard.is_block)
         _bridge.run(self._link.close())
 
     def __enter__(self) -> "Client":

@@ -2,13 +2,12 @@
 """Locks, semaphores, elections and groups."""
 
 import weakref
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any, Generic
 
 from .._codec import Codec, V, decoded
 from .._core.holding import ROUTES, Holding
 from .._core.link import Link
-from .._core.protection import GrantScope
 from .._records import Contender, Leader, Member
 from .._time import Duration
 from ._grant import Claim, Grant, Guard
@@ -105,6 +104,14 @@ class _WithData(Handle, Generic[V]):
         return None if found.get("data") is None else decoded(self._codec, found["data"], self.path)
 
 
+def _resign(running: list[Guard]) -> None:
+    # The garbage collector may call this in any thread, so release without waiting.
+    if running:
+        term = running.pop()
+        term._grants.abandon(term._holding)
+        term._leave_scope()
+
+
 class Election(_WithData[V]):
     """A handle to an election, which picks one instance of your application as the leader.
 
@@ -133,33 +140,30 @@ class Election(_WithData[V]):
         When the body of your loop finishes, the candidate resigns and runs for election again. Leaving the
         loop resigns without running again.
 
-        The loop's body protects its writes like a `with` block, so they raise `Lost` once the leadership is
-        lost. Catch that error inside the loop if you want to run for election again. Nothing else interrupts
-        the body, even with asyncio, so you must watch the guard with `is_valid` or `lost`.
+        The guard fences the loop's body and the work that it starts, so their writes raise `Lost` once the
+        leadership is lost. Catch that error inside the loop if you want to run for election again. Nothing
+        else interrupts the body, even with asyncio, so you must watch the guard with `is_valid` or `lost`.
 
         Args:
             data: What other clients see as `Leader.data`, such as this instance's address.
         """
-        # asyncio closes an abandoned generator only later, but the code after a `break` is already outside
-        # the loop. The weak reference dies immediately.
-        terms = self._terms(data, lambda: reference() is not None)
-        reference: Callable[[], object] = weakref.ref(terms)
+        running: list[Guard] = []
+        terms = self._terms(data, running)
+        # asyncio closes an abandoned generator only later and in another task, but the code after a `break`
+        # is already outside the loop. This finalizer runs immediately.
+        weakref.finalize(terms, _resign, running).atexit = False
         return terms
 
-    def _terms(self, data: V | None, is_running: Callable[[], bool]) -> Iterator[Guard]:
-        def enter(term: Guard) -> None:
-            GrantScope(self._link, term._holding, lambda: is_running() and not term._is_block_over).enter()
-
+    def _terms(self, data: V | None, running: list[Guard]) -> Iterator[Guard]:
         while True:
             term = self.lead(data).acquire()
             try:
-                enter(term)
+                running.append(term)
+                term._enter_block()
                 yield term
                 term.release()
             finally:
-                term._is_block_over = True
-                # The garbage collector may run this block in any thread, so release without waiting.
-                term._grants.abandon(term._holding)
+                _resign(running)
 
     def leader(self) -> Leader[V] | None:
         """Returns the current leader, or `None` if there is no leader."""

@@ -7,6 +7,7 @@ from typing import Any, Generic, Literal
 from .._codec import Codec, V, decoded
 from .._core.fan_out import HandlerScope, may_wait_for, note_submission, submitting
 from .._core.grants import POLL_TIME
+from .._core.guarding import obstacle_to_taking
 from .._core.job import STALLED, Job
 from .._core.link import Link
 from .._core.request import Poll, Reply, Request
@@ -17,7 +18,7 @@ from .._signals import at_sigterm
 from .._time import Duration, limit, milliseconds, now, seconds
 from . import _bridge
 from ._attempt import Attempt
-from ._handle import Handle, is_ok, nothing, write
+from ._handle import Handle, find_guards, is_ok, nothing, write
 from ._transaction import Transaction, Within, timed
 from ._worker import Worker
 
@@ -265,6 +266,7 @@ class TaskQueue(Handle, Generic[V]):
 
         Raises:
             AtomixError: Taking a task failed with an error that retrying can't fix, such as `Denied`.
+            Lost: The worker was started under a guard that is now lost (see `Worker.run`).
             RuntimeError: This isn't the main thread, or all handlers are hung (see `Worker.run`).
         """
         worker = self.worker(handler, concurrency=concurrency, grace=grace)
@@ -283,22 +285,34 @@ class TaskQueue(Handle, Generic[V]):
         Use this method instead of `work` if your application manages its own shutdown. The arguments are the
         same, but the worker installs no signal handler, so it can run in any thread.
         """
-        return Worker(lambda: Attempt(self, self._codec), handler, concurrency, grace)
+        return Worker(self._link, lambda: Attempt(self, self._codec), handler, concurrency, grace)
 
+    @_bridge.runs_in_caller
     def take(self, timeout: Duration | None = None) -> Attempt[V] | None:
         """Waits for one task and returns its `Attempt`, for use in a custom worker loop.
 
         You must finish the attempt by calling `done`, `fail` or `release`, or by using it as a context
-        manager.
+        manager. Until then, or until you take the queue's next task, the attempt fences your writes. If you
+        hold several attempts at once, process each in its own `with` block.
 
         Args:
             timeout: How long to wait for a task. By default, the wait is unlimited.
 
         Returns:
             The attempt, or `None` if no task became available within `timeout`.
+
+        Raises:
+            Lost: The caller runs under a lock, permit or leadership that is lost.
         """
-        attempt = Attempt(self, self._codec)
-        if not attempt._acquire(timeout):
+        return self._take(Attempt(self, self._codec)._expect(), timeout)
+
+    def _take(self, attempt: Attempt[V], timeout: Duration | None) -> Attempt[V] | None:
+        guards = find_guards(self._link)
+        is_taken = not obstacle_to_taking(guards) and attempt._acquire(timeout)
+        if loss := obstacle_to_taking(guards):
+            attempt.release()
+            raise loss
+        if not is_taken:
             return None
         attempt._start_measuring()
         attempt._begin()

@@ -1,6 +1,6 @@
 """A single run of a task, and the ways to report its result."""
 
-from collections.abc import Mapping
+from collections.abc import Coroutine, Mapping
 from functools import cached_property
 from typing import Any, Generic
 
@@ -14,6 +14,7 @@ from .._failure import describe
 from .._measuring import AttemptMeter
 from .._records import Dead, Retry
 from .._time import Duration, milliseconds, now, seconds
+from . import _bridge
 from ._grant import Guard
 from ._handle import Handle
 from ._transaction import Transaction, Within
@@ -31,8 +32,9 @@ def _is_shortage(error: BaseException) -> bool:
 class Attempt(Guard, Generic[V]):
     """One run of a task, which a worker passes to your handler.
 
-    The task's payload is in `data`. An attempt is also a `Guard`, so you can call `check` between the steps
-    of a long task, or pass the attempt to a handle's `fenced` method.
+    The task's payload is in `data`. An attempt is also a `Guard`, so it fences your handler's writes, and you
+    can call `check` between the steps of a long task. An attempt that outlasts the queue's `patience` can
+    still write and report its result, unless another worker has taken the task.
 
     A worker reports the result of each attempt for you. If you got the attempt from `TaskQueue.take`, you
     must call `done`, `fail` or `release`, or use the attempt as a context manager. The context manager
@@ -134,6 +136,7 @@ class Attempt(Guard, Generic[V]):
                 sending the result in the background.
         """
         check_outside_transaction(self._link, "this completion of a task")
+        self._leave_scope()
         if self._holding.is_completing:
             # If the transaction committed, the release has no effect. Otherwise, it prevents a late commit.
             await self._give_back("canceled")
@@ -157,6 +160,7 @@ class Attempt(Guard, Generic[V]):
             Unknown: The cluster didn't confirm the result within the client's `timeout`. The client keeps
                 sending the result in the background.
         """
+        self._leave_scope()
         body: dict[str, Any] = {"error": describe(error)}
         if isinstance(error, Dead):
             body["retry"] = False
@@ -165,14 +169,16 @@ class Attempt(Guard, Generic[V]):
         with self._meter.reporting("failed" if self._has_begun else "unreadable"):
             await self._call(self._grants.report(self._holding, "fail", body))
 
-    async def release(self) -> None:
+    @_bridge.runs_in_caller
+    def release(self) -> Coroutine[Any, Any, None]:
         """Returns the task to the queue without using up an attempt.
 
         The task can run again immediately, even if the queue allows only one attempt.
         """
         if not (self._holding.is_ended or self._holding.loss()):
             self._holding.is_spent = False
-        await self._give_back("canceled")
+        self._leave_scope()
+        return self._give_back("canceled")
 
     def within(self, transaction: Transaction) -> "AttemptWithin":
         """Returns a handle that can complete this task as part of `transaction`."""
@@ -193,7 +199,7 @@ class Attempt(Guard, Generic[V]):
     async def _give_back(self, result: str) -> None:
         if not self._holding.is_inherited:
             self._meter.finish("lost" if self._holding.loss() and self._holding.reason else result)
-        await super().release()
+        await self._release()
 
     async def _leave(self, error: BaseException | None) -> None:
         if self._holding.is_ended:

@@ -16,6 +16,7 @@ from .._core.session import CLOSING_TIME
 from .._time import now
 
 T = TypeVar("T")
+F = TypeVar("F", bound=Callable[..., object])
 S = TypeVar("S", bound="Starting")
 
 
@@ -59,6 +60,19 @@ async def sleep(seconds: float) -> None:
     """Sleeps using a timer on the I/O thread, because freezegun freezes the application loop's timers."""
     pause = asyncio.sleep(seconds)
     await (run(Job(pause, seconds, lambda: None)) if seconds else pause)
+
+
+def runs_in_caller(method: F) -> F:
+    """Marks a plain method that returns a coroutine, so that mocks treat it like an `async` method.
+
+    Such a method can change its caller's context even if the coroutine then runs in another task, as it does
+    with `asyncio.shield`, and with `asyncio.wait_for` before Python 3.12.
+    """
+    if sys.version_info >= (3, 12):
+        inspect.markcoroutinefunction(method)
+    else:
+        vars(method)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
+    return method
 
 
 def mutex() -> asyncio.Lock:

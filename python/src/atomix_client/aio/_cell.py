@@ -19,7 +19,7 @@ from .._tagged import serialize, tag
 from .._time import Duration, limit, now
 from . import _bridge
 from ._grant import Fenceable
-from ._handle import is_ok, read, write
+from ._handle import find_guards, is_ok, read, write
 
 
 @dataclass
@@ -54,9 +54,8 @@ class Cell(Generic[V]):
 
     async def update(self, change: Callable[[V | None], V], ttl: Duration | None) -> V:
         link, path = self.handle._link, self.handle.path
-        entry = Replacement(
-            link, self.route, path, self.query, ttl_ms=limit("ttl", ttl), fence=self.handle._fence()
-        )
+        ttl_ms, fence, guards = limit("ttl", ttl), self.handle._fence(), await find_guards(link)
+        entry = Replacement(link, self.route, path, self.query, ttl_ms=ttl_ms, fence=fence, guards=guards)
         deadline = math.inf
         pauses = backoff()
         is_retry = False

@@ -2,15 +2,17 @@
 
 import copy
 import sys
-from collections.abc import Callable
-from typing import Generic, TypeVar
+import weakref
+from collections.abc import Callable, Coroutine
+from typing import Any, Generic, TypeVar
 
 from .._core.blocks import Blocks
+from .._core.guarding import GrantScope, leave_guards
 from .._core.holding import ROUTES, Holding
 from .._core.job import Job
 from .._core.link import Link
 from .._core.loop import happens
-from .._core.protection import FENCE, GrantScope
+from .._core.protection import FENCE
 from .._errors import Lost, NotAcquired
 from .._measuring import TimedCall
 from .._time import Duration, seconds
@@ -33,9 +35,19 @@ class Grant:
     When you use a grant as a context manager, it is released at the end of the block. If the grant was lost
     in the meantime, leaving the block raises `Lost`, unless the block is already raising an exception.
 
-    The block of a lock, permit or leadership protects the writes that its own thread or asyncio task makes.
-    Once the grant is lost, they raise `Lost`. If the grant is a `Guard`, the client also fences the block's
-    transactions and its writes to maps, values and counters, so the cluster rejects one that arrives late.
+    Code that runs under a lock, permit, leadership or task is fenced by it, and so is the work that it
+    starts. Once the grant is lost, their writes to its cluster raise `Lost`. If the grant is a `Guard`, the
+    cluster also rejects a write, transaction, submission or message that was sent earlier but arrives late.
+    To make an exception, use `unfenced`.
+
+    - You run under a grant from when you acquire it or enter its block until it is released, by any thread.
+      Acquiring the same lock again replaces the earlier grant. Outside a block, so does taking another permit
+      of the same semaphore, or another task from the same queue.
+    - The work that you start is whatever inherits your `contextvars` context: asyncio tasks,
+      `asyncio.to_thread` and a worker's handlers. For your own thread or pool, run the function through
+      `contextvars.copy_context().run`. A forked process inherits nothing.
+    - That work remains fenced permanently if the grant is lost, and is free after any other ending. If other
+      code releases your lost grant, the tasks that you start before your next write still inherit the loss.
 
     With asyncio, losing the grant also cancels the block. Synchronous code can't be interrupted, so it should
     call `check` between steps.
@@ -47,7 +59,7 @@ class Grant:
         self._grants = self._connection.grants
         self._holding = holding
         self._interruption: _bridge.Interruption | None = None
-        self._is_block_over = False
+        self._awaited: GrantScope | None = None
         self.path = holding.slot.path
         """The path of the resource that this grant belongs to."""
 
@@ -109,12 +121,19 @@ class Grant:
             await _bridge.run(Job(happens(self._holding.over, wait), wait, lambda: False))
         return self._holding.is_ended or self._holding.loss() is not None
 
-    async def release(self) -> None:
+    @_bridge.runs_in_caller
+    def release(self) -> Coroutine[Any, Any, None]:
         """Releases this grant so that another client can acquire it.
 
         If the cluster doesn't respond within 3 seconds, this method returns and the client keeps trying in
         the background. Releasing a grant a second time does nothing.
+
+        Afterward, the grant no longer fences your writes, even if it was lost.
         """
+        self._leave_scope()
+        return self._release()
+
+    async def _release(self) -> None:
         if not (self._holding.is_inherited or self._holding.is_ended):
             self._grants.abandon(self._holding)
             await self._call(self._grants.returned(self._holding))
@@ -129,8 +148,7 @@ class Grant:
             self._interruption.end(None)
             await self.release()
             raise self._lost()
-        if self._holding.slot.kind in ("lock", "permits", "leadership"):
-            GrantScope(self._link, self._holding, lambda: not self._is_block_over).enter()
+        self._enter_block()
         return self
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
@@ -144,8 +162,24 @@ class Grant:
         if is_interrupted:
             raise self._lost() from error
 
+    def _expect(self: G) -> G:
+        """Puts the caller under this grant from the moment that it is acquired."""
+        if self._holding.slot.kind != "membership":
+            reference = weakref.ref(self)
+            self._awaited = GrantScope(self._link, self._holding, lambda: reference() is not None)
+            self._awaited.enter()
+        return self
+
+    def _enter_block(self) -> None:
+        if scope := self._expect()._awaited:
+            scope.is_block = True
+            scope.begin()
+
+    def _leave_scope(self) -> None:
+        leave_guards(lambda guard: guard.holding is self._holding)
+
     def _disarm(self, error: BaseException | None) -> bool:
-        self._is_block_over = True
+        self._leave_scope()
         return self._interruption is not None and self._interruption.end(error)
 
     async def _leave(self, error: BaseException | None) -> None:
@@ -164,7 +198,10 @@ class Grant:
         # A wait for another holder or for a task would hide the cluster's latency, so don't measure it.
         run = _bridge.run if seconds(timeout) else self._call
         try:
-            return await run(self._grants.acquire(self._holding, seconds(timeout)))
+            is_acquired = await run(self._grants.acquire(self._holding, seconds(timeout)))
+            if is_acquired and self._awaited:
+                self._awaited.begin()
+            return is_acquired
         except BaseException:
             # The grant may have arrived at the same moment as the exception, so release it.
             self._grants.abandon(self._holding)
@@ -174,10 +211,9 @@ class Grant:
 class Guard(Grant):
     """A `Grant` that has a fencing token: an exclusive lock, a leadership or a task in progress.
 
-    A holder can stall and then continue writing after another client has taken over. The block of a lock or
-    leadership rejects such late writes automatically. In a task handler, in another thread or asyncio task,
-    or without a block, pass the guard to the `fenced` method of a map, value or counter. For data outside
-    Atomix, use `token`.
+    A holder can stall and then continue writing after another client has taken over. The cluster rejects such
+    late writes from the code that runs under the guard, as described in `Grant`. Elsewhere, pass the guard to
+    the `fenced` method of a map, value or counter. For data outside Atomix, use `token`.
     """
 
     @property
@@ -207,11 +243,12 @@ class Claim(Generic[G]):
         self._timeout = seconds(timeout)
         self._blocks: Blocks[G] = Blocks()
 
-    async def acquire(self, *, timeout: Duration | None = None) -> G:
+    @_bridge.runs_in_caller
+    def acquire(self, *, timeout: Duration | None = None) -> Coroutine[Any, Any, G]:
         """Waits until the grant is acquired, and returns it.
 
         You must release the grant, either by calling its `release` method or by using it as a context
-        manager.
+        manager. Until then, it fences the caller's writes, as described in `Grant`.
 
         Args:
             timeout: How long to wait. Defaults to the timeout that the claim or its handle was created with.
@@ -224,14 +261,17 @@ class Claim(Generic[G]):
                 timeout would elapse before the cluster grants anything again.
         """
         wait = self._timeout if timeout is None else seconds(timeout)
-        grant = self._make()
+        return self._wait_for(self._make()._expect(), wait)
+
+    async def _wait_for(self, grant: G, wait: float) -> G:
         if not await grant._acquire(wait):
             raise NotAcquired(
                 f"timed out after {wait:g} s waiting for {grant._holding}, which is still held", "held"
             )
         return grant
 
-    async def try_acquire(self) -> G | None:
+    @_bridge.runs_in_caller
+    def try_acquire(self) -> Coroutine[Any, Any, G | None]:
         """Acquires and returns the grant if it is available right now, or returns `None` otherwise.
 
         You must release a returned grant, either by calling its `release` method or by using it as a context
@@ -240,7 +280,9 @@ class Claim(Generic[G]):
         This method doesn't wait for the current holder, but it does need a response from the cluster. During
         an outage, it can take as long as the client's `timeout` and then raise `Unavailable`.
         """
-        grant = self._make()
+        return self._try(self._make()._expect())
+
+    async def _try(self, grant: G) -> G | None:
         return grant if await grant._acquire(0) else None
 
     async def __aenter__(self) -> G:
@@ -288,8 +330,8 @@ class Fenceable(Handle):
         raise `Fenced` and change nothing. This prevents a stalled process from overwriting its successor's
         work. Reads are never checked, and the original handle is unaffected.
 
-        You don't need this method inside the guard's own `with` block, unless the guard is a task's `Attempt`
-        or you write from another thread or asyncio task.
+        You only need this method in code that doesn't already run under the guard (see `Grant`), such as a
+        thread that you passed the guard to.
 
         You should finish your writes before you release the guard. After the release, they may raise `Fenced`
         even if there is no newer holder.

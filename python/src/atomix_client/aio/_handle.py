@@ -3,12 +3,12 @@
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from .._core.job import STALLED, Job
+from .._core.guarding import GrantScope, guards_of, identify_cluster
 from .._core.link import Link
 from .._core.protection import Protection, check_outside_transaction
 from .._core.request import Reply, Request
 from .._core.settings import full_path
-from .._errors import Fenced, Unavailable
+from .._errors import AtomixError
 from .._measuring import TimedCall
 from . import _bridge
 
@@ -21,28 +21,36 @@ async def read(link: Link, request: Request) -> Reply:
 
 
 async def write(link: Link, request: Request, parse: Callable[[Reply], T]) -> T:
-    return parse(await send_write(link, prepare_write(link, request, parse)))
+    return parse(await send_write(link, await prepare_write(link, request, parse)))
 
 
-def prepare_write(link: Link, request: Request, parse: Callable[[Reply], object]) -> Request:
+async def find_guards(link: Link) -> list[GrantScope]:
+    """Returns the guards that fence the caller's use of `link`, innermost first."""
+    guards = guards_of(link)
+    if inquiry := identify_cluster(link, guards):
+        await _bridge.run(inquiry)
+        return guards_of(link)
+    return guards
+
+
+async def prepare_write(link: Link, request: Request, parse: Callable[[Reply], object]) -> Request:
     """Adds an idempotency key and the caller's protection. `parse` is saved for `Client.retry` to use."""
     check_outside_transaction(link, f"this write ({request.method} {request.route})")
     request.parse = parse
-    request.protection = Protection(link, request)
+    request.protection = Protection(link, request, await find_guards(link))
     return request.keyed()
 
 
 async def send_write(link: Link, request: Request) -> Reply:
     """Sends or resends a request that `prepare_write` has prepared."""
     protection: Protection = request.protection
-    try:
-        return await read(link, request)
-    except Fenced:
-        if protection.fence is None:
-            raise
-    timeout = protection.fence.link.settings.session_timeout
-    await _bridge.run(Job(protection.give_up_fence(), timeout, lambda: Unavailable(STALLED)))
-    return await read(link, request.keyed())
+    while True:
+        try:
+            return await read(link, request)
+        except AtomixError as error:
+            if not (recovery := protection.recover(error)):
+                raise
+        await _bridge.run(recovery)
 
 
 def is_ok(reply: Reply) -> bool:

@@ -72,7 +72,7 @@ class RateLimiter(Handle):
             # Let other work run, even if the application calls this method in a tight loop.
             await _bridge.sleep(0)
             return rejection
-        request = prepare_write(self._link, Acquisition(self.path, query), decision_of)
+        request = await prepare_write(self._link, Acquisition(self.path, query), decision_of)
         reply = await send_write(self._link, request)
         if not (decision := decision_of(reply)):
             limiters.remember(call, reply)
@@ -107,7 +107,7 @@ class RateLimiter(Handle):
                 check(None)
             return
         request = Acquisition(self.path, self._query(key, cost), now() + wait)
-        prepare_write(self._link, request, check)
+        await prepare_write(self._link, request, check)
         check(await _bridge.run(self._link.local.limiters.wait(request)))
 
     async def peek(self, key: str | int | UUID, cost: int = 1) -> Decision:

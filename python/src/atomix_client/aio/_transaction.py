@@ -62,8 +62,9 @@ class Transaction:
 
     When you use a transaction as a context manager, it commits at the end of the block. If the block raises
     an exception, the writes are discarded instead. Inside the block, a write that isn't part of the
-    transaction raises `RuntimeError`, because it couldn't be discarded. Other clients, threads and asyncio
-    tasks can write as usual.
+    transaction raises `RuntimeError`, because it couldn't be discarded. While the block is open, the same
+    goes for the asyncio tasks and `asyncio.to_thread` calls that it starts. Other clients, threads and tasks
+    can write as usual.
     """
 
     def __init__(self, link: Link) -> None:
@@ -113,8 +114,8 @@ class Transaction:
             Unmet: A condition is false.
             Conflict: A concurrent write changed something that the transaction read.
             Fenced: A guard that the transaction requires is no longer held.
-            Lost: The worker lost a task that the transaction was supposed to complete, or the commit is
-                inside the block of a lost lock.
+            Lost: The worker lost a task that the transaction was supposed to complete, or the commit runs
+                under a lost guard.
             Unknown: The commit may have taken effect. Use `Client.retry` to find out.
             RuntimeError: The transaction has already finished.
         """
@@ -143,7 +144,9 @@ class Transaction:
             return self._conclude(await read(self._link, request))
         request.is_fenced = any(condition["op"] in _HELD.values() for condition in conditions)
         # A fence counts as a part, and completing a task as two. A full transaction must still commit.
-        request.takes_fence = len(conditions) + len(self._effects) + len(self._attempts) < _MAX_PARTS
+        parts = len(conditions) + len(self._effects) + len(self._attempts)
+        request.max_fences = min(request.max_fences, _MAX_PARTS - parts)
+        request.completes = [it._holding for it in self._attempts]
         fresh = [it._holding for it in self._attempts if not it._holding.is_completing]
         for holding in fresh:
             holding.is_completing = True

@@ -7,14 +7,18 @@ from collections.abc import Awaitable, Callable
 from typing import Generic
 
 from .._codec import V
+from .._core.guarding import GrantScope, obstacle_to_taking
 from .._core.hanging import HangDetector
+from .._core.link import Link
 from .._core.loop import log, post
 from .._core.postponements import Postponements
+from .._core.scopes import contained
 from .._errors import Lost, NotDone
 from .._records import Dead, Retry
 from .._time import Duration, now, seconds
 from . import _bridge
 from ._attempt import Attempt
+from ._handle import find_guards
 
 _GENERATOR = "the handler is a generator function, so calling it wouldn't run its code: remove its `yield`"
 _PASSING = ("full", "unreadable")
@@ -32,6 +36,7 @@ class Worker(Generic[V]):
 
     def __init__(
         self,
+        link: Link,
         make: Callable[[], Attempt[V]],
         handler: Callable[[Attempt[V]], Awaitable[object]],
         concurrency: int,
@@ -42,6 +47,8 @@ class Worker(Generic[V]):
             raise TypeError(_GENERATOR)
         if not isinstance(concurrency, int) or concurrency < 1:
             raise ValueError(f"`concurrency` is {concurrency!r}, but must be an integer of at least 1")
+        self._link = link
+        self._guards: list[GrantScope] = []
         self._make = make
         self._handler = handler
         self._concurrency = concurrency
@@ -60,15 +67,23 @@ class Worker(Generic[V]):
         If the worker has a `grace` period, the wait ends when that period elapses. See `TaskQueue.work` for
         what happens to unfinished tasks.
 
+        If you call this method under a lock, permit or leadership, that guard also fences the handlers. When
+        it is lost, the worker stops and the running handlers lose their tasks, as at the end of the `grace`
+        period.
+
         Raises:
+            Lost: A guard that the worker runs under was lost.
             AtomixError: Taking a task failed with an error that retrying can't fix, such as `Denied`.
             RuntimeError: The worker can't take more tasks because all of its handlers are hung, far beyond
                 the queue's `time_limit` or `patience`. You should restart the process. If the queue has
                 neither setting, hung handlers aren't detected.
         """
+        self._guards = await find_guards(self._link)
+        self._check_guards()
         lanes = _bridge.Lanes(self._concurrency, self._serve)
         try:
             while now() < self._deadline and not await lanes.join(0.2):
+                self._check_guards()
                 self._announce_stop()
                 await self._check_handlers()
         finally:
@@ -88,6 +103,14 @@ class Worker(Generic[V]):
         self._deadline = min(self._deadline, now() + self._grace)
         self._is_stopping = True
         post(self._end_waits)
+
+    def _check_guards(self) -> None:
+        if loss := obstacle_to_taking(self._guards):
+            self._error = self._error or loss
+            self.stop()
+            for attempt in self._attempts.copy():
+                if attempt._has_begun:
+                    attempt._holding.lose("its worker lost the guard that it runs under")
 
     def _announce_stop(self) -> None:
         attempts = list(self._attempts)
@@ -123,7 +146,9 @@ class Worker(Generic[V]):
                 attempt = self._make()
                 self._attempts.add(attempt)
                 if await self._take(attempt):
-                    await self._handle(attempt)
+                    # A guard that one handler fails to release must not fence the next handler.
+                    with contained():
+                        await self._handle(attempt)
                 self._attempts.discard(attempt)
                 if attempt._holding.is_inherited:
                     return
@@ -148,6 +173,7 @@ class Worker(Generic[V]):
         return False
 
     async def _handle(self, attempt: Attempt[V]) -> None:
+        self._check_guards()
         if self._is_stopping:
             await attempt.release()
             return
@@ -177,6 +203,10 @@ class Worker(Generic[V]):
             if inspect.isgenerator(result) or inspect.isasyncgen(result):
                 raise TypeError(_GENERATOR)
             await _bridge.result_of(result)
+        except Exception:
+            # If the worker's own guard caused the failure, the task must not use up an attempt.
+            self._check_guards()
+            raise
         except (SystemExit, CancelledError) as error:
             if attempt._holding.loss():
                 raise
