@@ -1,6 +1,7 @@
 //! Runs HTTP clients against the gateways of old and new servers during an upgrade.
 
 use std::cell::Cell;
+use std::time::{Duration, Instant};
 
 use atomix_cli::cluster::until;
 use serde_json::Value;
@@ -14,6 +15,9 @@ use crate::server::finish;
 use crate::task::{Context as _, Result};
 
 const COUNTER: &str = "/over-http";
+/// How long an idempotency record is certain to last. The servers keep it for ten minutes, and the upgrade can
+/// take longer than that on a busy machine.
+const RECORD_LIFETIME: Duration = Duration::from_secs(540);
 
 /// Counts until the upgrade is done. Sends each addition with its idempotency key to two servers, so it must
 /// take effect exactly once. Returns the number of additions.
@@ -33,16 +37,25 @@ pub(super) async fn write(gateways: &[String], done: &Cell<bool>) -> Result<usiz
     Ok(sum)
 }
 
-/// Takes one turn. Each gateway must know the receipts of all turns, and a lock that is held over HTTP must
-/// keep a client of the command line out. Returns the token of that lock.
-pub(super) async fn share(gateways: &[String], client: &Client<'_>, path: &str, turn: usize) -> Result<u64> {
+/// Takes one turn. `starts` has the times at which this turn and the earlier ones began.
+///
+/// Each gateway must know the oldest idempotency record that can't have expired, and a lock that is held over
+/// HTTP must keep a client of the command line out. Returns the token of that lock.
+pub(super) async fn share(
+    gateways: &[String],
+    client: &Client<'_>,
+    path: &str,
+    starts: &[Instant],
+) -> Result<u64> {
+    let turn = starts.len();
     let (number, lock) = (format!("{path}/number"), format!("{path}/lock"));
     for gateway in gateways {
         until("a gateway", WAIT, async || call(gateway, "GET", "/ready", "", "").await.ok()).await?;
     }
     let first = turn % gateways.len();
     for gateway in gateways.iter().cycle().skip(first).take(gateways.len()) {
-        for sum in [turn, 1] {
+        let expired = starts.iter().take_while(|start| start.elapsed() > RECORD_LIFETIME).count();
+        for sum in [turn, turn.min(expired + 1)] {
             let answer = add_one(gateway, &number, sum).await?;
             ensure!(answer == sum, "addition {sum} has the answer {answer} at {gateway}");
         }

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::time::Duration;
+use std::time::Instant;
 
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Child;
@@ -23,21 +24,21 @@ pub(super) struct Turns<'a> {
     gateways: &'a Gateways,
     /// The client that acts in this turn, and the client that observes.
     clients: [&'a Client<'a>; 2],
-    /// Number of this turn, from 1.
-    turn: usize,
+    /// When each turn began. The length is the number of this turn.
+    starts: Vec<Instant>,
     /// Latest fencing token or id of each kind.
     latest: BTreeMap<Kind, u64>,
 }
 
 impl<'a> Turns<'a> {
     pub(super) fn new(kinds: &'a [Kind], gateways: &'a Gateways, clients: [&'a Client<'a>; 2]) -> Self {
-        Turns { kinds, gateways, clients, turn: 0, latest: BTreeMap::new() }
+        Turns { kinds, gateways, clients, starts: Vec::new(), latest: BTreeMap::new() }
     }
 
     /// Gives each client one turn with each kind.
     pub(super) async fn take(&mut self) -> Result<()> {
         for _ in 0..self.clients.len() {
-            self.turn += 1;
+            self.starts.push(Instant::now());
             for &kind in self.kinds {
                 let place = format!("{kind:?}, used by {}", self.clients[0].executable.display());
                 self.share(kind).await.context(place)?;
@@ -48,7 +49,7 @@ impl<'a> Turns<'a> {
     }
 
     async fn share(&mut self, kind: Kind) -> Result<()> {
-        let ([actor, observer], turn) = (self.clients, self.turn);
+        let ([actor, observer], turn) = (self.clients, self.starts.len());
         let path = &*format!("/kinds/{kind:?}");
         let item = &*format!("item-{turn:02}");
         let all_items: String = (1..=turn).map(|turn| format!("item-{turn:02}\n")).collect();
@@ -112,7 +113,9 @@ impl<'a> Turns<'a> {
             Kind::Shards => self.rises(kind, work::hand_over_a_shard(self.clients, path).await?),
             Kind::Schedule => work::share_a_schedule(self.clients, path).await,
             Kind::Revocation => work::revoke(self.clients, path).await,
-            Kind::Http => self.rises(kind, http::share(&self.gateways.http, observer, path, turn).await?),
+            Kind::Http => {
+                self.rises(kind, http::share(&self.gateways.http, observer, path, &self.starts).await?)
+            }
             Kind::Etcd => etcd::share(&self.gateways.etcd, turn).await,
         }
     }
