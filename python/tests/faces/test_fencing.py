@@ -321,3 +321,30 @@ async def test_a_write_that_is_retried_across_a_rollback_takes_effect_once(relay
             await jobs.submit(1)
         relay.is_single_fence = False
         assert (await far.retry(unknown.value)).is_new and (await jobs.counts()).due == 1
+
+
+async def test_a_retry_after_a_release_cannot_overwrite_the_next_holder(
+    atomix: Client, relay: Relay, path: str
+) -> None:
+    async with Client(relay.url, timeout=5, session_timeout=3600) as far:
+        async with far.lock(path):
+            relay.own_prefix = b"PUT /v1/values"
+            relay.own_response = b"HTTP/1.1 502 Bad Gateway\r\nContent-Length: 0\r\n\r\n"
+            with pytest.raises(Unknown) as unknown:
+                await far.value(f"{path}/v").set("old")
+            relay.own_response = None
+        async with atomix.lock(path):
+            await atomix.value(f"{path}/v").set("new")
+        with pytest.raises(Lost, match="already released"):
+            await far.retry(unknown.value)
+    assert await atomix.value(f"{path}/v").get() == "new"
+
+
+async def test_a_lost_task_stops_its_code_from_taking_another_queues_tasks(atomix: Client, path: str) -> None:
+    other = atomix.task_queue(f"{path}/other", int)
+    await other.submit(1)
+    lose(await take(atomix, f"{path}/first"))
+    with pytest.raises(Lost, match="can't take tasks"):
+        await other.take(WAIT)
+    assert (await other.counts()).due == 1
+    await (await take(atomix, f"{path}/first")).done()

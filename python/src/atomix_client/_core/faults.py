@@ -110,7 +110,9 @@ class _HastyTransport(Transport):
     async def _attempt(self, url: str, request: Request, deadline: float) -> Reply:
         reply = await super()._attempt(url, request, deadline)
         # The caller's own timeout limits a wait, including the request that opens a session for it.
-        is_wait = isinstance(request, Poll) or request.wait or request.is_hurried or request.route == "sessions"
+        is_wait = (
+            isinstance(request, Poll) or request.wait or request.is_hurried or request.route == "sessions"
+        )
         if reply.problem.get("is_injected") and not is_wait:
             await asyncio.sleep(FAILURE_PAUSE)
             raise request.failure(Unavailable, reply.detail, reply.code)

@@ -99,6 +99,9 @@ class Protection:
                 await asyncio.wait([holding.returning], timeout=CLOSING_TIME)
             if guard.loss():
                 raise self._lost(guard)
+        if self._is_retry and (released := [it for it in self._fences if it.holding.is_ended]):
+            # The write was made under this guard, so it must not overwrite what the next holder wrote.
+            raise self._lost(released[0])
         held = [it for it in self._fences if not (it.holding.is_ended or it.holding.is_completing)]
         # A resource also rejects a fence once it has recorded too many different locks, and that must not
         # fail a write whose caller never asked for one.
@@ -124,7 +127,7 @@ class Protection:
 
     def _lost(self, guard: GrantScope) -> Lost:
         request = self._request
-        cause = f"lost {guard.holding}: {guard.loss()}"
+        cause = f"lost {guard.holding}: {guard.loss() or 'it was already released'}"
         if not request.is_in_doubt:
             message = f"{cause}; {request.method} {request.route} changed nothing"
             return LostFence(message, "fenced") if request.is_fenced or self._explicit else Lost(message)

@@ -103,6 +103,10 @@ class Session:
             if report:
                 await self._insist(report)
             else:
+                if holding.slot.take and holding.grant and not holding.loss():
+                    # The release of a task succeeds even if the task was lost, but a renewal reports the loss.
+                    with suppress(AtomixError):
+                        await self.renew()
                 await self.release(holding)
         except AtomixError as error:
             # A session that expires while its release is being retried doesn't make that release a loss.
@@ -191,6 +195,8 @@ class Session:
             elif cause or not holding.is_completing:
                 verdict = cause or "withdrawn"
                 holding.lose(f"the cluster reports it as {verdict}", verdict)
+                if cause and holding.is_ended and not holding.is_completing:
+                    holding.late_loss = f"the cluster reports it as {cause}"
             # Don't release a lost grant until its validity ends, because the application may be in the middle
             # of a step that relies on it.
             if holding.loss() and now() > holding.valid_until and not holding.slot.take:

@@ -40,8 +40,8 @@ class Client:
     locks when you rotate them.
 
     Each call that waits for a lock, a task, an outcome or permits uses a connection. Up to 128 calls of one
-    kind wait like that, and up to 256 in total. Further calls have no place in the cluster's line. They ask
-    again every 0.5 to 10 seconds, depending on their number, until a connection is free.
+    kind wait like that, or fewer if other kinds are waiting too. If there are more, the calls take turns. In
+    between, they have no place in the cluster's line, and ask again every 0.5 to 10 seconds.
 
     The servers must run Atomix 0.2.0 or later. A call that needs a feature that an unfinished upgrade keeps
     disabled raises `NotDone` with the code `"needs-upgrade"`.

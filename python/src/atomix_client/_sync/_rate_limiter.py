@@ -83,8 +83,8 @@ class RateLimiter(Handle):
         """Waits until the bucket of `key` has `cost` permits, and takes them.
 
         Callers are served in order, and `try_acquire` doesn't overtake them. If you cancel the wait, it takes
-        nothing, unless its turn came at that moment. If more than 128 calls of this client are waiting, the
-        additional ones aren't in line yet, and can be overtaken.
+        nothing, unless its turn came at that moment. If too many calls of this client are waiting (see
+        `Client`), some of them aren't in line, and can be overtaken.
 
         Args:
             key: What the limit applies to, such as a user or a partner's API.

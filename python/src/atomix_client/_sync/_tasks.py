@@ -288,7 +288,7 @@ class TaskQueue(Handle, Generic[V]):
         Use this method instead of `work` if your application manages its own shutdown. The arguments are the
         same, but the worker installs no signal handler, so it can run in any thread.
         """
-        return Worker(self._link, lambda: Attempt(self, self._codec), handler, concurrency, grace)
+        return Worker(self._link, self.path, lambda: Attempt(self, self._codec), handler, concurrency, grace)
 
     @_bridge.runs_in_caller
     def take(self, timeout: Duration | None = None) -> Attempt[V] | None:
@@ -305,14 +305,14 @@ class TaskQueue(Handle, Generic[V]):
             The attempt, or `None` if no task became available within `timeout`.
 
         Raises:
-            Lost: The caller runs under a lock, permit or leadership that is lost.
+            Lost: The caller runs under a lost lock, permit or leadership, or a lost task of another queue.
         """
         return self._take(Attempt(self, self._codec)._expect(), timeout)
 
     def _take(self, attempt: Attempt[V], timeout: Duration | None) -> Attempt[V] | None:
         guards = find_guards(self._link)
-        is_taken = not obstacle_to_taking(guards) and attempt._acquire(timeout)
-        if loss := obstacle_to_taking(guards):
+        is_taken = not obstacle_to_taking(guards, self.path) and attempt._acquire(timeout)
+        if loss := obstacle_to_taking(guards, self.path):
             attempt.release()
             raise loss
         if not is_taken:

@@ -42,6 +42,7 @@ class Worker(Generic[V]):
     def __init__(
         self,
         link: Link,
+        path: str,
         make: Callable[[], Attempt[V]],
         handler: Callable[[Attempt[V]], Awaitable[object]],
         concurrency: int,
@@ -53,6 +54,7 @@ class Worker(Generic[V]):
         if not isinstance(concurrency, int) or concurrency < 1:
             raise ValueError(f"`concurrency` is {concurrency!r}, but must be an integer of at least 1")
         self._link = link
+        self._path = path
         self._guards: list[GrantScope] = []
         self._make = make
         self._handler = handler
@@ -111,7 +113,7 @@ class Worker(Generic[V]):
         post(self._end_waits)
 
     def _check_guards(self) -> None:
-        if loss := obstacle_to_taking(self._guards):
+        if loss := obstacle_to_taking(self._guards, self._path):
             self._error = self._error or loss
             self.stop()
             for attempt in self._attempts.copy():
