@@ -104,7 +104,7 @@ class Session:
                 await self._insist(report)
             else:
                 if holding.slot.take and holding.grant and not holding.loss():
-                    # The release of a task succeeds even if the task was lost, but a renewal reports the loss.
+                    # Releasing a task succeeds even if it was lost, but a renewal reports the loss.
                     with suppress(AtomixError):
                         await self.renew()
                 await self.release(holding)
