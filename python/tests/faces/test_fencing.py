@@ -341,10 +341,13 @@ async def test_a_retry_after_a_release_cannot_overwrite_the_next_holder(
 
 
 async def test_a_lost_task_stops_its_code_from_taking_another_queues_tasks(atomix: Client, path: str) -> None:
-    other = atomix.task_queue(f"{path}/other", int)
+    first, other = atomix.task_queue(f"{path}/first", int), atomix.task_queue(f"{path}/other", int)
+    await first.submit(1)
     await other.submit(1)
-    lose(await take(atomix, f"{path}/first"))
+    lose(await take(atomix, first.path))
     with pytest.raises(Lost, match="can't take tasks"):
         await other.take(WAIT)
     assert (await other.counts()).due == 1
-    await (await take(atomix, f"{path}/first")).done()
+    attempt = await first.take(WAIT)
+    assert attempt
+    await attempt.done()
