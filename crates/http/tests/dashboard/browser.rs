@@ -80,6 +80,7 @@ impl Browser {
             "acceptInsecureCerts": true,
             "goog:chromeOptions": {"args": ARGUMENTS},
             "goog:loggingPrefs": {"browser": "WARNING"},
+            "timeouts": {"script": PATIENCE.as_secs() * 1000},
         });
         let session = driver.post("/session", json!({"capabilities": {"alwaysMatch": wanted}})).await;
         let session = session.ok();

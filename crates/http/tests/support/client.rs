@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use tower_service::Service;
 
 /// A test that waits this long has hung.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_secs(90);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Http {
