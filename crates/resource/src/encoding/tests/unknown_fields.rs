@@ -239,6 +239,10 @@ fn a_struct_that_is_skipped_because_of_its_defaults_keeps_its_fields() {
 
     undecided(&account(1), |it: &mut Account| it.user.age = 0);
     undecided(&account(1), |it: &mut Flat<Account>| it.inner.user.age = 0);
+    undecided(&account(0), |_: &mut Flat<Account>| ());
+    update(&account(0), |it: &mut Flat<Account>| it.inner.user = TWO, account(2));
+    let address = json!({"address": {"city": "c"}});
+    update(&json!({"user": {"age": 0}, "address": {"city": "c"}}), |_: &mut Flat<Account>| (), address);
     update(&json!({"user": TWO, "due": 1}), |it: &mut Account| it.user.age = 0, json!({"due": 1}));
     update(&account(1), |it: &mut Account<Option<User>>| it.user = None, json!({}));
     update(&account(1), |it: &mut Flat<Account<Option<User>>>| it.inner.user = None, json!({}));

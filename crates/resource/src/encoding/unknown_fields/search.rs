@@ -155,7 +155,7 @@ impl<'a> Search<'a> {
         let place = hash((path, gained.iter().fold(0, |sum, entry| entry.name.wrapping_add(sum))));
         // Code that accepts duplicates may have moved a field into ciphertext, where no probe can see it.
         let may_hide_fields = gained
-            .into_iter()
+            .iter()
             .filter(|entry| !entry.value.is_stable())
             .any(|entry| self.accepts_twice(self.reader, stored, entry, hash((place, entry.name))));
         let (in_written, target) = (written.by_name(), (!may_hide_fields).then_some(written));
@@ -163,7 +163,13 @@ impl<'a> Search<'a> {
             if let Some(new) = in_written.get(&entry.name) {
                 self.compare([&entry.value, &new.value, &new.value], hash((path, new.place)));
             } else if known.skipped.contains(&entry.name) && !entry.value.entries().is_empty() {
-                self.find_in_skipped(entry, written, hash((place, entry.name)));
+                self.find_in_skipped(entry, Some(written), hash((place, entry.name)));
+            } else if known.role == Role::Flattened
+                && self.may_be_skipped(stored, entry, hash((place, entry.name)))
+                && !gained.iter().any(|new| self.is_alias(stored, entry, new, path))
+            {
+                // The type may also never write this field, so keeping it could bring back removed data.
+                self.find_in_skipped(entry, None, hash((place, entry.name)));
             } else {
                 self.found.push(stored_field(place, stored, entry, target));
             }
@@ -171,8 +177,8 @@ impl<'a> Search<'a> {
     }
 
     /// Finds the candidates in a stored struct that `skip_serializing_if` leaves out of the known and the
-    /// written value. To keep one of them, we keep the whole struct.
-    fn find_in_skipped(&mut self, skipped: &'a Entry<'a>, written: &'a Node<'a>, path: Path) {
+    /// written value. To keep one of them, we add the whole struct to `target`.
+    fn find_in_skipped(&mut self, skipped: &'a Entry<'a>, target: Option<&'a Node<'a>>, path: Path) {
         // We can't see whether the application has cleared an `Option`.
         let is_optional = self.ignores(hash((path, "none")), [Edit::Clear(&skipped.value)]);
         for (position, (map, entry)) in skipped.value.all_entries().into_iter().enumerate() {
@@ -180,9 +186,17 @@ impl<'a> Search<'a> {
                 group: hash((path, position, entry.name)),
                 name: &entry.key,
                 probes: [Edit::AddTwice { map, entry }, Edit::Garble(&entry.value)],
-                restore: (!is_optional).then_some(Edit::Add { map: written, entry: skipped }),
+                restore: target.filter(|_| !is_optional).map(|map| Edit::Add { map, entry: skipped }),
             });
         }
+    }
+
+    /// Returns whether the `entry` of the stored `map` is a struct that the type reads, but could do without.
+    /// We need this because a struct with a flattened field doesn't report what it skips.
+    fn may_be_skipped(&mut self, map: &'a Node<'a>, entry: &'a Entry<'a>, path: Path) -> bool {
+        !entry.value.entries().is_empty()
+            && !self.accepts_twice(self.reader, map, entry, path)
+            && self.ignores(hash((path, "removed")), [Edit::Remove { map, entry }])
     }
 
     /// Returns whether the known `entry`, which the written `map` lacks, may be a struct that is still there.
