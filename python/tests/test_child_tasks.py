@@ -7,7 +7,7 @@ import pytest
 
 from atomix_client import AsyncClient, Client, Lost
 from atomix_client.aio import Lock
-from tests.faces.test_fencing import is_blocked, lose
+from tests.faces.test_fencing import is_blocked, lose, take
 from tests.support.servers import WAIT, Dev
 
 
@@ -24,6 +24,14 @@ async def test_a_guard_fences_the_code_that_asked_for_it(atomix: AsyncClient, de
                 await asyncio.to_thread(blocking.number(f"{path}/n").add)
             await asyncio.shield(guard.release())
             await asyncio.gather(add())
+
+
+async def test_a_write_beside_a_tasks_result_is_fenced(atomix: AsyncClient, path: str) -> None:
+    number = atomix.number(f"{path}/n")
+    attempt = await take(atomix, f"{path}/t")
+    lose(attempt)
+    added, _ = await asyncio.gather(number.add(), attempt.done(), return_exceptions=True)
+    assert isinstance(added, Lost) and await number.get() == 0
 
 
 async def test_the_code_after_a_lost_term_can_start_tasks(atomix: AsyncClient, path: str) -> None:

@@ -33,6 +33,7 @@ class Session:
         """
         self._last_use = now()
         self._is_closing = False
+        self._inquiry: asyncio.Task[None] | None = None
         spawn(self._keep_alive())
 
     @property
@@ -104,9 +105,11 @@ class Session:
                 await self._insist(report)
             else:
                 if holding.slot.take and holding.grant and not holding.loss():
-                    # Releasing a task succeeds even if it was lost, but a renewal reports the loss.
-                    with suppress(AtomixError):
-                        await self.renew()
+                    # Releasing a task succeeds even if it was lost, but a renewal reports the loss. Releases
+                    # share that renewal, because its response lists all of the session's grants.
+                    if not self._inquiry or self._inquiry.done():
+                        self._inquiry = spawn(self._inquire())
+                    await asyncio.wait([self._inquiry])
                 await self.release(holding)
         except AtomixError as error:
             # A session that expires while its release is being retried doesn't make that release a loss.
@@ -116,6 +119,10 @@ class Session:
             raise
         finally:
             self.forget(holding)
+
+    async def _inquire(self) -> None:
+        with suppress(AtomixError):
+            await self.renew()
 
     async def release(self, holding: Holding) -> None:
         kind, path, take = holding.slot

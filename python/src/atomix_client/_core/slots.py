@@ -30,12 +30,13 @@ class _Line:
     """Callers that sleep until they are woken, in the order of their arrival, or until their time is up."""
 
     def __init__(self) -> None:
-        self.sleepers: OrderedDict[asyncio.Future[None], None] = OrderedDict()
+        self.sleepers: OrderedDict[asyncio.Future[None], str | None] = OrderedDict()
+        """Each caller's alarm, and the route of the waiting take that it relies on, if any."""
 
-    async def sleep(self, seconds: float, pass_on: Callable[[], object]) -> bool:
+    async def sleep(self, seconds: float, pass_on: Callable[[], object], relies_on: str | None = None) -> bool:
         """Returns whether the caller was woken. Calls `pass_on` if it was both woken and canceled."""
         alarm = asyncio.get_running_loop().create_future()
-        self.sleepers[alarm] = None
+        self.sleepers[alarm] = relies_on
         try:
             await asyncio.wait([alarm], timeout=None if seconds == math.inf else seconds)
         except asyncio.CancelledError:
@@ -76,6 +77,11 @@ class _Waits(_Line):
 
     used = 0
 
+    def wake_relying_on(self, route: str) -> None:
+        for alarm in [alarm for alarm, it in self.sleepers.items() if it == route]:
+            del self.sleepers[alarm]
+            alarm.set_result(None)
+
 
 class Slots:
     def __init__(self) -> None:
@@ -111,12 +117,13 @@ class Slots:
         """
         waits = self._waits_of(request)
         if not self._has_room(waits) if request.is_hurried else waits.sleepers:
+            relies_on = None
             if request.route.startswith("tasks/take") and request.route in self._waiting_routes:
-                # Another take gets the next task, and its free slot then wakes a resting caller.
-                expected = LONGEST_REST
+                # Another take gets the next task, and we are woken when no such take is left.
+                expected, relies_on = LONGEST_REST, request.route
             crowd = sum(len(it.sleepers) for it in self._waits.values())
             seconds = min(max(expected, crowd / ASKS_PER_SECOND), LONGEST_REST, until - now())
-            await waits.sleep(seconds, waits.wake)
+            await waits.sleep(seconds, waits.wake, relies_on)
 
     def _waits_of(self, request: Request) -> _Waits:
         return self._waits[tuple(request.route.split("/")[:2])]
@@ -130,7 +137,9 @@ class Slots:
         def release() -> None:
             waits.used -= 1
             self._waiting_routes -= Counter([route])
-            # Wake nobody yet, so that a caller whose poll has ended first joins the resting ones.
+            if route not in self._waiting_routes:
+                waits.wake_relying_on(route)
+            # Don't offer the slot yet, so that a caller whose poll has ended first joins the resting ones.
             if any(it.sleepers for it in self._waits.values()):
                 loop.call_soon(self._offer_room)
 

@@ -3,6 +3,7 @@
 import asyncio
 import math
 import random
+from collections import Counter
 from collections.abc import Iterator
 
 from .._errors import AtomixError, Closed, NotDone, Unavailable
@@ -58,7 +59,8 @@ class Transport:
         self.throttle = Throttle()
         self.slots = Slots()
         self._warned_at = -math.inf
-        self._pausing = 0
+        self._pausing: Counter[bool] = Counter()
+        """The numbers of reads and of writes that are pausing before a retry, by `Request.is_write`."""
         self._outage = Outage()
         self._ports = PortCheck()
         self._endpoints = {url: Endpoint(url) for url in settings.urls}
@@ -172,12 +174,13 @@ class Transport:
 
     async def _pause(self, request: Request, seconds: float, deadline: float) -> None:
         """Sleeps before a retry. Spreads out the retries of a crowd of calls, but never delays a renewal."""
-        spread = min(self._pausing / RETRIES_PER_SECOND, (deadline - now()) / 2) if request.is_call else 0
-        self._pausing += 1
+        crowd = self._pausing[request.is_write] if request.is_call else 0
+        spread = min(crowd / RETRIES_PER_SECOND, (deadline - now()) / 2)
+        self._pausing[request.is_write] += 1
         try:
             await asyncio.sleep(min(max(seconds, spread), deadline - now()))
         finally:
-            self._pausing -= 1
+            self._pausing[request.is_write] -= 1
 
     async def _try(self, url: str, request: Request, deadline: float) -> Reply | OSError:
         """Makes one attempt, and returns its response or the reason why it has none."""

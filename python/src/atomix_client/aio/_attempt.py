@@ -122,8 +122,7 @@ class Attempt(Guard, Generic[V]):
         if self._scope:
             self._scope.note_extension(sent, seconds(by))
 
-    @_bridge.runs_in_caller
-    def done(self) -> Coroutine[Any, Any, None]:
+    async def done(self) -> None:
         """Completes the task, which removes it from the queue.
 
         Suppose that you tried to complete the task in a transaction, and the commit raised `Unknown`. In that
@@ -138,9 +137,6 @@ class Attempt(Guard, Generic[V]):
         """
         check_outside_transaction(self._link, "this completion of a task")
         self._leave_scope()
-        return self._done()
-
-    async def _done(self) -> None:
         if self._holding.is_completing:
             # If the transaction committed, the release has no effect. Otherwise, it prevents a late commit.
             await self._give_back("canceled")
@@ -148,8 +144,7 @@ class Attempt(Guard, Generic[V]):
             with self._meter.reporting("done"):
                 await self._call(self._grants.report(self._holding, "done"))
 
-    @_bridge.runs_in_caller
-    def fail(self, error: Exception | str) -> Coroutine[Any, Any, None]:
+    async def fail(self, error: Exception | str) -> None:
         """Reports that this attempt failed.
 
         The queue retries the task after its backoff. If this was the last attempt, the task becomes dead
@@ -166,9 +161,6 @@ class Attempt(Guard, Generic[V]):
                 sending the result in the background.
         """
         self._leave_scope()
-        return self._fail(error)
-
-    async def _fail(self, error: Exception | str) -> None:
         body: dict[str, Any] = {"error": describe(error)}
         if isinstance(error, Dead):
             body["retry"] = False

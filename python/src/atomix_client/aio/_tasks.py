@@ -230,9 +230,8 @@ class TaskQueue(Handle, Generic[V]):
                 return outcome
             if now() >= until:
                 return None
-            if request.is_hurried:
-                rest = self._link.local.transport.slots.rest(request, until)
-                await _bridge.run(Job(rest, until - now(), lambda: None))
+            rest = self._link.local.transport.slots.rest(request, until)
+            await _bridge.run(Job(rest, until - now(), lambda: None))
 
     async def work(
         self,
