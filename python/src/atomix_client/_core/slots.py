@@ -33,7 +33,9 @@ class _Line:
         self.sleepers: OrderedDict[asyncio.Future[None], str | None] = OrderedDict()
         """Each caller's alarm, and the route of the waiting take that it relies on, if any."""
 
-    async def sleep(self, seconds: float, pass_on: Callable[[], object], relies_on: str | None = None) -> bool:
+    async def sleep(
+        self, seconds: float, pass_on: Callable[[], object], relies_on: str | None = None
+    ) -> bool:
         """Returns whether the caller was woken. Calls `pass_on` if it was both woken and canceled."""
         alarm = asyncio.get_running_loop().create_future()
         self.sleepers[alarm] = relies_on

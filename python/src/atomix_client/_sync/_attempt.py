@@ -123,7 +123,6 @@ class Attempt(Guard, Generic[V]):
         if self._scope:
             self._scope.note_extension(sent, seconds(by))
 
-    @_bridge.runs_in_caller
     def done(self) -> None:
         """Completes the task, which removes it from the queue.
 
@@ -139,9 +138,6 @@ class Attempt(Guard, Generic[V]):
         """
         check_outside_transaction(self._link, "this completion of a task")
         self._leave_scope()
-        return self._done()
-
-    def _done(self) -> None:
         if self._holding.is_completing:
             # If the transaction committed, the release has no effect. Otherwise, it prevents a late commit.
             self._give_back("canceled")
@@ -149,7 +145,6 @@ class Attempt(Guard, Generic[V]):
             with self._meter.reporting("done"):
                 self._call(self._grants.report(self._holding, "done"))
 
-    @_bridge.runs_in_caller
     def fail(self, error: Exception | str) -> None:
         """Reports that this attempt failed.
 
@@ -167,9 +162,6 @@ class Attempt(Guard, Generic[V]):
                 sending the result in the background.
         """
         self._leave_scope()
-        return self._fail(error)
-
-    def _fail(self, error: Exception | str) -> None:
         body: dict[str, Any] = {"error": describe(error)}
         if isinstance(error, Dead):
             body["retry"] = False

@@ -238,7 +238,8 @@ class Client:
         Raises:
             Unknown: The outcome is still unknown, or the write can't be resent because it has no idempotency
                 key. For example, `Attempt.done` doesn't use one.
-            Lost: The write was made under a guard that has been lost, or this call is.
+            Lost: The write or this call is under a guard that has been lost. A write that hasn't taken effect
+                may also be rejected once its guard is released or its task is finished, so retry it first.
         """
         request = error._request
         if request is None or request.protection is None:

@@ -231,9 +231,8 @@ class TaskQueue(Handle, Generic[V]):
                 return outcome
             if now() >= until:
                 return None
-            if request.is_hurried:
-                rest = self._link.local.transport.slots.rest(request, until)
-                _bridge.run(Job(rest, until - now(), lambda: None))
+            rest = self._link.local.transport.slots.rest(request, until)
+            _bridge.run(Job(rest, until - now(), lambda: None))
 
     def work(
         self,
