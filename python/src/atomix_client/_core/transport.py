@@ -11,6 +11,7 @@ from .._time import now
 from .endpoint import Address, Endpoint
 from .job import STALLED, Job
 from .loop import log, within
+from .numbering import STALE_NUMBER, Writers
 from .outage import Outage
 from .port_check import PortCheck
 from .rejection import CLIENT_CERTIFICATE, NATIVE_PORT, NO_ROUTE, Rejected, Rejections, check_proxy_rejection
@@ -58,6 +59,7 @@ class Transport:
         """Whether the cluster has ever responded, which shows that the client's settings were right."""
         self.throttle = Throttle()
         self.slots = Slots()
+        self._writers = Writers()
         self._warned_at = -math.inf
         self._pausing: Counter[bool] = Counter()
         """The numbers of reads and of writes that are pausing before a retry, by `Request.is_write`."""
@@ -186,7 +188,12 @@ class Transport:
         """Makes one attempt, and returns its response or the reason why it has none."""
         was_in_doubt = request.is_in_doubt
         try:
-            return await self._attempt(url, request, deadline)
+            while True:
+                request.take_number(self._writers)
+                reply = await self._attempt(url, request, deadline)
+                if reply.code != STALE_NUMBER or request.is_in_doubt:
+                    return reply
+                request.renumber(self._writers)
         except OSError as error:
             failure = await self.explain(request, error, deadline)
         if isinstance(failure, Rejected):
@@ -288,6 +295,7 @@ class Transport:
             if now() >= deadline:
                 request.is_in_doubt = was_in_doubt
                 raise TimeoutError("the timeout expired before the request could be sent")
+            request.is_repeated |= was_in_doubt
             wire.send(request.method, target, headers, request.content)
         except BaseException:
             wire.close()

@@ -161,7 +161,7 @@ impl StateMachine for Registry {
             Query::List(list) => List::answer(&self.state.list(&list)),
             Query::Progress(progress) => self.state.progress(&progress),
             Query::Sizes(list) => self.state.list_sizes(&list).encode(),
-            Query::Troubles(find) => self.state.troubles(&find).encode(),
+            Query::Troubles(find) => self.state.answer_troubles(&find, cx.time),
             Query::Delivered | Query::Kind | Query::Sessions | Query::Participants(_) => malformed(),
         }
     }
