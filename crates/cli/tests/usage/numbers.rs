@@ -148,7 +148,8 @@ async fn each_read_and_stream_of_a_restored_cluster_is_exact() {
     let kept = checked(address, "POST /v1/tasks/submit/tasks?key=k&keep_outcome=true", "", "7").await;
     let task = kept["id"].as_str().expect("a large ID is a string");
     for request in reads.iter().filter(|request| !request.contains("/events/")) {
-        checked(address, &request.replace("{session}", &holder).replace("{task}", task), "", "").await;
+        let request = request.replace("{session}", &holder).replace("{task}", task);
+        checked(address, &request, &format!("atomix-session: {session}\r\n"), "").await;
     }
     // These show the token of the task in hand.
     for line in ["holders", "tasks status /tasks", &format!("session show {holder}")] {

@@ -209,7 +209,7 @@ pub(super) struct Renewal {
     /// Everything that the session holds. A grant that isn't listed here wasn't renewed.
     pub(super) grants: Vec<Grant>,
     /// Grants that were lost recently. Stop using each one and release it, so that the next holder doesn't
-    /// have to wait.
+    /// have to wait. An aborted task holds up its group and its key until you do.
     pub(super) lost: Vec<LostGrant>,
 }
 
@@ -220,6 +220,9 @@ pub(super) struct LostGrant {
     pub(super) kind: Kind,
     pub(super) path: String,
     pub(super) cause: Cause,
+    /// The `Idempotency-Key` of the request that took an item or a task.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) idempotency_key: Option<String>,
 }
 
 /// Shortens `time` to allow for clock drift. Even on the slowest allowed clock, the shortened time runs out

@@ -21,6 +21,7 @@ mod grant;
 mod groups;
 mod keys;
 mod locks;
+mod losses;
 mod opening;
 mod refusals;
 mod rejection;

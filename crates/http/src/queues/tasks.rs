@@ -256,7 +256,8 @@ async fn cancel_task(caller: Caller, At(path): At, Params(chosen): Params<Chosen
 ///
 /// The worker of a running task loses its grant, the task isn't retried, and its fenced writes are rejected.
 /// The next task with the same group or key starts once that worker has reported or released the task, its
-/// grant has expired, or the attempt has timed out.
+/// session has ended, or the attempt has timed out. If the worker hangs, abort the task a second time, which
+/// lets the next task start immediately. Send an `Idempotency-Key`, so that a retry doesn't count as that.
 #[utoipa::path(post, path = "/v1/tasks/abort/{*path}", tag = "tasks", params(At, Chosen), responses(
     (status = 204, description = "The task was canceled"),
     (status = 404, description = "No such task is waiting or running"),

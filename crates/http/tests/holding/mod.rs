@@ -3,10 +3,12 @@
 mod across_gateways;
 mod completions;
 mod locks;
+mod losses;
 mod members;
 mod promises;
 mod sessions;
 mod shared_sessions;
+mod stalls;
 mod takes;
 
 use std::time::Duration;

@@ -257,7 +257,11 @@ async fn an_item_is_lost_after_the_patience_of_its_queue() {
         .await
         .ok();
     let lost = until(async || worker.put(CURRENT, "").await.ok()["lost"].get(0).cloned()).await;
-    assert_eq!(lost, json!({"grant": grant["grant"], "kind": "item", "path": "/q", "cause": "withdrawn"}));
+    let grant = &grant["grant"];
+    assert_eq!(
+        lost,
+        json!({"grant": grant, "kind": "item", "path": "/q", "cause": "withdrawn", "idempotency_key": "a"})
+    );
 }
 
 #[tokio::test(start_paused = true)]

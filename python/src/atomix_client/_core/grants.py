@@ -122,6 +122,7 @@ class Grants:
                     holding.watch_clock(session.validity)
                     if holding.slot.take:
                         self._time_limits.watch(holding)
+                        session.listener.watch()
                     return True
             elif reply.reason == "waiting-period":
                 left = reply.problem["retry_after_ms"] / 1000
@@ -176,7 +177,7 @@ class Grants:
         process = {"program": program or "python", "host": socket.gethostname(), "pid": os.getpid()}
         request = Request("POST", "sessions", body=body | process)
         reply = await self._transport.send(request, deadline)
-        self._sessions.append(Session(self._transport, reply))
+        self._sessions.append(Session(self._transport, reply, self._time_limits))
 
     def abandon(self, holding: Holding) -> None:
         """Cancels the wait for a grant, or releases the grant. Doesn't block, and is safe in any thread."""

@@ -144,6 +144,12 @@ class Holding:
                 self.reason = verdict or reason
                 post(self._announce)
 
+    def note_verdict(self, cause: str) -> None:
+        """Records that the cluster lists the grant as lost."""
+        self.lose(f"the cluster reports it as {cause}", cause)
+        if self.is_ended and not self.is_completing:
+            self.late_loss = f"the cluster reports it as {cause}"
+
     def end(self) -> None:
         """Records that the application no longer relies on the grant."""
         with self._lock:

@@ -10,7 +10,9 @@ from .._telemetry import is_measuring
 from .._time import now
 from .holding import ROUTES, Holding, Slot
 from .loop import spawn
+from .losses import LossListener
 from .request import NO_BODY, Poll, Reply, Request
+from .time_limit import TimeLimits
 from .transport import ATTEMPT_TIME, Transport
 
 CLOSING_TIME = 3.0
@@ -18,7 +20,7 @@ CLOSING_TIME = 3.0
 
 
 class Session:
-    def __init__(self, transport: Transport, opened: Reply) -> None:
+    def __init__(self, transport: Transport, opened: Reply, time_limits: TimeLimits) -> None:
         self._transport = transport
         self._id: str = opened.data["session"]
         self.cluster: str | None = opened.data.get("cluster")
@@ -31,6 +33,7 @@ class Session:
         A holding keeps its slot until the cluster confirms the release. Otherwise, the next caller could
         receive the old grant and its fencing token.
         """
+        self.listener = LossListener(self, time_limits)
         self._last_use = now()
         self._is_closing = False
         self._inquiry: asyncio.Task[None] | None = None
@@ -199,15 +202,17 @@ class Session:
                 and all(str(grant.get(it)) == str(holding.grant.get(it)) for it in ("token", "member"))
             ):
                 holding.confirm(grant, reply.sent, self.valid_until)
-            elif cause or not holding.is_completing:
-                verdict = cause or "withdrawn"
-                holding.lose(f"the cluster reports it as {verdict}", verdict)
-                if cause and holding.is_ended and not holding.is_completing:
-                    holding.late_loss = f"the cluster reports it as {cause}"
+            elif cause:
+                holding.note_verdict(cause)
+            elif not holding.is_completing:
+                holding.lose("the cluster reports it as withdrawn", "withdrawn")
             # Don't release a lost grant until its validity ends, because the application may be in the middle
             # of a step that relies on it.
             if holding.loss() and now() > holding.valid_until and not holding.slot.take:
                 self.give_back(holding)
+        # An aborted task holds up its group until it is released, even if the task never arrived here.
+        lost = {Slot(it["kind"], it["path"], it.get("idempotency_key")): it for it in reply.data["lost"]}
+        grants |= {slot: it for slot, it in lost.items() if slot.kind == "task" and slot.take}
         for slot in grants.keys() - known - self.holdings.keys():
             # A delayed request acquired this grant after its caller gave up, so release it.
             stray = self.holdings[slot] = Holding(slot.kind, slot.path)
@@ -218,6 +223,7 @@ class Session:
 
     def _end(self, cause: str, reason: str | None = "session_ended") -> None:
         self.is_ended = True
+        self.listener.stop()
         for holding in self.holdings.values():
             if holding.grant:
                 holding.lose(cause, reason=reason)

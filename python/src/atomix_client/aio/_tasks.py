@@ -379,9 +379,12 @@ class TaskQueue(Handle, Generic[V]):
         """Cancels the task with the given `id`, even if it is in progress. The task isn't retried.
 
         A running handler loses the task, as it does at a time limit: an `async` handler is canceled, and
-        `Attempt.check` raises `Lost`. Its worker finds out within a third of its `session_timeout`, but the
-        cluster rejects the handler's fenced writes and its result immediately. The next task of its group
-        starts once the handler has stopped, or when the attempt would have timed out.
+        `Attempt.check` raises `Lost`. Its worker normally finds out within a round trip, and the cluster
+        rejects the handler's fenced writes and its result immediately.
+
+        The next task with the same group or key starts once the handler has stopped, or when the attempt
+        would have timed out. If the handler hangs, abort the task a second time, which lets the next task
+        start immediately.
 
         Returns:
             `True` if the task was canceled, or `False` if it is dead or not in the queue.

@@ -244,7 +244,7 @@ impl Queue {
     pub(super) fn standing(&self, request: Caller) -> Standing {
         let Some(grant) = self.grants.get(&request) else { return self.takers.standing(request) };
         if self.is_aborted(grant.task) {
-            return Standing::Gone;
+            return Standing::Aborted;
         }
         let (task, until) = match self.in_hand.get(&grant.task) {
             Some(task) => (Some(task), self.late.remaining(&request, ClusterTime::ZERO)),

@@ -10,13 +10,13 @@ use atomix::coordination::semaphore::{self, Semaphore};
 use atomix::coordination::{GroupError, LockError};
 use atomix::queue::op::{self as queue, Assignment, Reader, Retry};
 use atomix::queue::{Queue, QueueError, Returned};
-use atomix::resource::delegation::{Ask, Call, Name, Promise, REQUEST, digest, reply_of};
+use atomix::resource::delegation::{Ask, Call, Loss, Name, Promise, REQUEST, digest, reply_of};
 use atomix::resource::encoding::{Any, decode_postcard, encode_value};
 use atomix::resource::grant::{Denied, Refusal, Verdict, Wait};
 use atomix::resource::{Bytes, Operation, Resource};
 use atomix::{FencingToken, ResourceError};
 
-use crate::holding::grant::{Ending, Grant, Kind, Wanted};
+use crate::holding::grant::{Cause, Ending, Grant, Kind, LostGrant, Wanted};
 use crate::json::TaskNumber;
 use crate::problem::{Code, Problem, Result};
 
@@ -174,6 +174,18 @@ pub(super) fn unreadable(kind: Kind, error: String) -> Call {
 /// Returns the kind of grant that a name refers to, or `None` if only a newer version knows that kind.
 pub(super) fn kind_of(name: &Name) -> Option<Kind> {
     Kind::ALL.get(usize::from(name.kind)).copied()
+}
+
+/// Describes a loss to the caller, or returns `None` if only a newer version knows its kind of grant.
+pub(super) fn describe_loss(Loss { number, name, is_revoked }: Loss) -> Option<LostGrant> {
+    let cause = if is_revoked { Cause::Revoked } else { Cause::Withdrawn };
+    Some(LostGrant {
+        grant: number,
+        kind: kind_of(&name)?,
+        path: name.path,
+        cause,
+        idempotency_key: name.key,
+    })
 }
 
 /// Converts the cluster's `Promise` into the `Grant` that the caller receives, leaving `valid_for_ms` and

@@ -7,6 +7,7 @@ mod acquiring;
 mod id;
 mod kinds;
 mod legacy;
+mod listening;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,13 +16,13 @@ use atomix::queue::op::{Done, Extend};
 use atomix::queue::{Queue, Returned};
 use atomix::resource::LocalTime;
 use atomix::resource::delegation::{
-    self, Action, Answer, Call, Command, Loss, Origin, Promise, REQUEST, Shortage, Terms, reply_of,
+    self, Action, Answer, Call, Command, Origin, Promise, REQUEST, Shortage, Terms, reply_of,
 };
 use atomix::{Index, ResourceError, Session, SessionState};
 use tokio::time::timeout;
 
 use self::id::Id;
-use super::grant::{Cause, Ending, Grant, Kind, LostGrant, Renewal, shorten_for_drift};
+use super::grant::{Ending, Grant, Kind, Renewal, shorten_for_drift};
 use super::opening::{Connection, Opened};
 use super::refusals;
 use super::rejection::Rejection;
@@ -150,14 +151,10 @@ impl SessionRequest {
             return Err(unexpected());
         };
         let known = grants.iter().filter_map(|promise| Some((kinds::kind_of(&promise.name)?, promise)));
-        let lost = lost.into_iter().filter_map(|Loss { number, name, is_revoked }| {
-            let cause = if is_revoked { Cause::Revoked } else { Cause::Withdrawn };
-            Some(LostGrant { grant: number, kind: kinds::kind_of(&name)?, path: name.path, cause })
-        });
         Ok(Renewal {
             valid_for_ms: contact.validity(sent, valid_ms)?,
             grants: known.map(|(kind, promise)| contact.grant(kind, promise, sent)).collect::<Result<_>>()?,
-            lost: lost.collect(),
+            lost: lost.into_iter().filter_map(kinds::describe_loss).collect(),
         })
     }
 

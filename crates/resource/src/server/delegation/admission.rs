@@ -31,7 +31,7 @@ impl Registry {
             may(kind.map_or(Right::Read, |kind| kind.right), &name.path)
         };
         match action {
-            Action::Renew => may_go_on(),
+            Action::Renew | Action::Listen(_) => may_go_on(),
             Action::Ask(ask, _) | Action::Contend(ask, _) => {
                 let kind = self.kinds.get(ask.resource_kind.as_str());
                 may(kind.map_or(Right::Write, |kind| kind.right), &ask.name.path) && may_go_on()

@@ -23,7 +23,7 @@ pub(super) const LEADER_CHANGE_GRACE: Duration = limits::SESSION_TIMEOUT;
 const REMEMBERED: usize = 1_024;
 /// The maximum number of concurrent polls for one request. Beyond that, the oldest poll is dropped. A dropped
 /// poll gets no wake-up event, so its gateway learns the result only when it resumes the poll.
-const MAX_POLLS: usize = 8;
+pub(super) const MAX_POLLS: usize = 8;
 /// The memory of one holding in its session and in the registry's tables of instances, without its path.
 const HOLDING_MEMORY: usize = 768;
 /// The unused part of the first tree node for a session's holdings, which has space for eleven.
@@ -43,7 +43,7 @@ pub(super) struct Delegate {
     /// rely on a grant for more than `promise_ms` after this time.
     pub(super) last_request: ClusterTime,
     /// The session stays open until at least this time, even without requests. The time is extended after a
-    /// leader change, and when a poll is dropped because its gateway didn't resume it.
+    /// leader change or a stall, and when a poll is dropped because its gateway didn't resume it.
     pub(super) kept_until: ClusterTime,
     /// Whether the session rejects all requests except `Close`. Such a session stays open only for as long as
     /// the caller may still be relying on its grants.

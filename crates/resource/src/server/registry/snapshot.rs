@@ -48,6 +48,8 @@ const IDEMPOTENCY_RECORDS: &str = "receipts";
 const RECORD_OWNERS: &str = "receipt owners";
 const RECORD_NUMBERS: &str = "receipt numbers";
 const DELEGATIONS: &str = "delegations";
+const LISTENERS: &str = "listeners";
+const LEADER_SEEN: &str = "leader seen";
 /// The version of every part except `resource`, which uses the version of the resource's state.
 const VERSION: u16 = 1;
 
@@ -114,6 +116,12 @@ impl SnapshotSource for State {
         if !self.delegations.is_empty() {
             write_one(DELEGATIONS, &self.delegations, out)?;
         }
+        if !self.delegations.listeners.is_empty() {
+            write_one(LISTENERS, &self.delegations.listeners, out)?;
+        }
+        if let Some(time) = &self.delegations.last_seen {
+            write_one(LEADER_SEEN, time, out)?;
+        }
         Ok(())
     }
 }
@@ -153,6 +161,12 @@ impl State {
         state.idempotency = read_idempotency_records(parts)?;
         if parts.peek()? == Some(DELEGATIONS) {
             state.delegations = read_one(DELEGATIONS, parts)?;
+        }
+        if parts.peek()? == Some(LISTENERS) {
+            state.delegations.listeners = read_one(LISTENERS, parts)?;
+        }
+        if parts.peek()? == Some(LEADER_SEEN) {
+            state.delegations.last_seen = Some(read_one(LEADER_SEEN, parts)?);
         }
         if parts.peek()?.is_some() {
             return Err(RestoreError("there are unexpected bytes after the last part".into()));

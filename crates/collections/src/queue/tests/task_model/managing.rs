@@ -78,6 +78,9 @@ impl World {
         let mut found = 0;
         if step.name == "Abort" {
             found = self.remove_all(TaskState::Waiting, &is_chosen);
+            if found == 0 {
+                found = self.remove_all(TaskState::InHand, &|task| task.is_aborted && is_chosen(task));
+            }
             for task in
                 self.tasks.iter_mut().filter(|task| task.state == TaskState::InHand && is_chosen(task))
             {

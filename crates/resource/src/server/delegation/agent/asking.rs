@@ -256,7 +256,7 @@ impl Agent<'_, '_> {
                 self.cancel(instance);
                 self.conclude(&name)
             }
-            (Stage::Asked(_), Standing::Gone | Standing::Revoked) => {
+            (Stage::Asked(_), Standing::Gone | Standing::Revoked | Standing::Aborted) => {
                 let answer = if self.slot(instance).is_some() { Answer::Dismissed } else { Answer::Deleted };
                 self.cancel(instance);
                 answer
