@@ -156,11 +156,6 @@ pub(super) struct Grant {
     /// Whether this is the last attempt. If the last attempt fails, the task becomes dead.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) is_last_attempt: Option<bool>,
-    /// Whether the task may be crashing its workers, because their sessions expired during its last two
-    /// attempts. If so, take no other task until it has finished or 30 seconds have passed. Only present in
-    /// the response to `take`, and only if the server could find out in time.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) is_suspect: Option<bool>,
     /// How long the task had been due when this attempt began, in milliseconds. Only present if you took the
     /// task with `Prefer: timing`, and the time is known.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -192,7 +187,6 @@ impl Grant {
             headers: None,
             attempt: None,
             is_last_attempt: None,
-            is_suspect: None,
             waited_ms: None,
             idempotency_key: None,
             data: None,

@@ -11,7 +11,7 @@
 //! |---|---|
 //! | `delegated` | Sessions that the cluster stores |
 //! | `opening`, `account`, `session_header` | Opening, limiting and identifying sessions |
-//! | `grant`, `keys`, `refusals`, `rejection` | Request, response and error types |
+//! | `grant`, `keys`, `refusals`, `rejection`, `survivals` | Request, response and error types |
 //! | All others | Routes |
 
 mod account;
@@ -28,6 +28,7 @@ mod rejection;
 mod semaphores;
 mod session_header;
 mod sessions;
+mod survivals;
 mod takes;
 
 use std::sync::Arc;

@@ -18,7 +18,9 @@ use super::grant::{Ending, Grant, Kind, Wanted};
 use super::keys::TakeKey;
 use super::rejection::Rejection;
 use super::session_header::SessionHeader;
+use super::survivals::{Survivals, SurvivedHeader};
 use super::{Options, Wait};
+use crate::callers::Caller;
 use crate::gateway::Routes;
 use crate::problem::{Problem, Result};
 use crate::request::json::Json;
@@ -96,9 +98,6 @@ async fn take(
 ) -> Result<Response, Rejection> {
     let taken = request.acquire(path, &wanted, None, wait.wait_ms).await.map_err(Rejection::of_request)?;
     let Some(mut grant) = taken else { return Ok(StatusCode::NO_CONTENT.into_response()) };
-    if let (Some(task), Some(attempt)) = (grant.task, grant.attempt) {
-        grant.is_suspect = request.is_suspect(path, Index(task.0), attempt).await;
-    }
     if wants_timing && let Some(token) = &grant.token {
         grant.waited_ms = request.waited_ms(path, Index(token.0)).await;
     }
@@ -165,8 +164,11 @@ async fn fail_item(
 ///
 /// Renewing the session doesn't extend the task's visibility timeout or time limit. If the session expires,
 /// the attempt counts as failed, but closing the session doesn't use up an attempt.
+///
+/// If the sessions of a task's last two attempts expired, the task is suspected of crashing its workers. A
+/// session that receives such a task gets no other one until that attempt has ended, or for at most 30 seconds.
 #[utoipa::path(post, path = "/v1/tasks/take/{*path}", tag = "tasks",
-    params(At, Wait, SessionHeader, TakeKey, Preferences), responses(
+    params(At, Wait, SessionHeader, TakeKey, Preferences, SurvivedHeader), responses(
     (status = 200, description = "The task", body = Grant),
     (status = 204, description = "No task became available in time"),
 ))]
@@ -176,7 +178,10 @@ async fn take_task(
     Params(wait): Params<Wait>,
     key: TakeKey,
     preferences: Preferences,
+    caller: Caller,
+    survivals: Survivals,
 ) -> Result<Response, Rejection> {
+    survivals.report(&caller, &path).await;
     take(&request, &path, Wanted::Task { key: key.key }, wait, preferences.wants_timing()).await
 }
 

@@ -7,11 +7,7 @@ processes. Only one caller at a time waits in the cluster for each lock. The oth
 
 import asyncio
 import math
-import os
-import socket
-import sys
 from collections.abc import Coroutine, Mapping
-from functools import partial
 from typing import Any
 from weakref import WeakValueDictionary
 
@@ -22,6 +18,7 @@ from .job import LEEWAY, STALLED, Job
 from .loop import log, post, spawn
 from .request import NO_BODY, Request
 from .session import CLOSING_TIME, Session
+from .survivals import Survivals
 from .time_limit import TimeLimits
 from .transport import Transport
 
@@ -41,6 +38,7 @@ class Grants:
         self._gates: WeakValueDictionary[object, asyncio.Lock] = WeakValueDictionary()
         self._waiting: set[Holding] = set()
         self._time_limits = TimeLimits(transport)
+        self._survivals = Survivals()
         self._is_closed = False
 
     def open_sessions(self) -> list[Session]:
@@ -61,10 +59,7 @@ class Grants:
         self._check_open()
         if holding.is_ended:
             return False
-        ask = partial(self._queue, holding, until, deadline)
-        holding.asking = asking = spawn(
-            holding.quarantine.take(holding, ask) if holding.quarantine else ask()
-        )
+        holding.asking = asking = spawn(self._queue(holding, until, deadline))
         self._waiting.add(holding)
         try:
             await asyncio.wait([asking])
@@ -100,7 +95,8 @@ class Grants:
                 session = self._session_of(holding) or await self._place(holding, deadline)
                 wait = max(0, min(until - now(), session.validity, POLL_TIME))
                 request = session.asking(holding, wait, until)
-                reply = await session.send(request, min(deadline, now() + wait + POLL_TIME))
+                with self._survivals.attached(request, holding.slot):
+                    reply = await session.send(request, min(deadline, now() + wait + POLL_TIME))
             except AtomixError as error:
                 if isinstance(error, Unavailable) and error._is_certificate_rejected:
                     if now() >= until or not self._waits_for_rotation(holding):
@@ -173,11 +169,9 @@ class Grants:
     async def _open(self, deadline: float) -> None:
         settings = self._transport.settings
         body = {"ttl_ms": milliseconds(settings.session_timeout), "label": settings.label}
-        program = os.path.basename(sys.argv[0] if sys.argv else "").encode(errors="replace").decode()
-        process = {"program": program or "python", "host": socket.gethostname(), "pid": os.getpid()}
-        request = Request("POST", "sessions", body=body | process)
+        request = Request("POST", "sessions", body=body | self._transport.process)
         reply = await self._transport.send(request, deadline)
-        self._sessions.append(Session(self._transport, reply, self._time_limits))
+        self._sessions.append(Session(self._transport, reply, self._time_limits, self._survivals))
 
     def abandon(self, holding: Holding) -> None:
         """Cancels the wait for a grant, or releases the grant. Doesn't block, and is safe in any thread."""

@@ -6,7 +6,7 @@ import os
 import sys
 import uuid
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from .._telemetry import counter
 from .._time import now
@@ -14,9 +14,6 @@ from . import native
 from .loop import log, post
 from .request import NO_BODY
 from .transport import ATTEMPT_TIME
-
-if TYPE_CHECKING:
-    from .quarantine import Quarantine
 
 ROUTES = {
     "lock": "locks/holder",
@@ -84,8 +81,6 @@ class Holding:
         self.obstacle: str | None = None
         """The cause of the last failed renewal."""
         self.on_loss: Callable[[], object] = lambda: None
-        self.quarantine: Quarantine | None = None
-        """Set if a worker takes this task."""
         self.over = asyncio.Event()
         self.asking: asyncio.Task[bool] | None = None
         self.returning: asyncio.Task[None] | None = None
@@ -198,7 +193,5 @@ class Holding:
         self.on_loss()
         if self.grant:
             log.warning("lost %s: %s", self, self._loss)
-            if self.quarantine:
-                self.quarantine.note_loss(self)
             if self.reason:
                 _count_loss(1, {"reason": self.reason})

@@ -12,6 +12,7 @@ from .holding import ROUTES, Holding, Slot
 from .loop import spawn
 from .losses import LossListener
 from .request import NO_BODY, Poll, Reply, Request
+from .survivals import Survivals
 from .time_limit import TimeLimits
 from .transport import ATTEMPT_TIME, Transport
 
@@ -20,8 +21,9 @@ CLOSING_TIME = 3.0
 
 
 class Session:
-    def __init__(self, transport: Transport, opened: Reply, time_limits: TimeLimits) -> None:
+    def __init__(self, transport: Transport, opened: Reply, time_limits: TimeLimits, survivals: Survivals) -> None:
         self._transport = transport
+        self._survivals = survivals
         self._id: str = opened.data["session"]
         self.cluster: str | None = opened.data.get("cluster")
         self.validity: float = opened.data["valid_for_ms"] / 1000
@@ -222,11 +224,13 @@ class Session:
             self.give_back(stray)
 
     def _end(self, cause: str, reason: str | None = "session_ended") -> None:
-        self.is_ended = True
+        was_open, self.is_ended = not self.is_ended, True
         self.listener.stop()
         for holding in self.holdings.values():
             if holding.grant:
                 holding.lose(cause, reason=reason)
+                if was_open:
+                    self._survivals.note(holding)
 
     async def close(self) -> None:
         """Closes the session, which releases its grants. If the request fails, the session will expire."""

@@ -2,9 +2,13 @@
 
 import asyncio
 import math
+import os
 import random
+import socket
+import sys
 from collections import Counter
 from collections.abc import Iterator
+from urllib.parse import urlencode
 
 from .._errors import AtomixError, Closed, NotDone, Unavailable
 from .._time import now
@@ -50,10 +54,20 @@ def backoff() -> Iterator[float]:
         pause = min(pause * 2, 0.5)
 
 
+def _this_process() -> dict[str, object]:
+    program = os.path.basename(sys.argv[0] if sys.argv else "") or "python"
+    # Operators see only the first 200 bytes, and a longer name could make the headers too large.
+    program, host = (it[:200].encode(errors="replace").decode() for it in (program, socket.gethostname()))
+    return {"program": program, "host": host, "pid": os.getpid()}
+
+
 class Transport:
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
         self.url = random.choice(settings.urls)
+        self.process = _this_process()
+        """What operators see about this process. Its requests and its sessions must report the same."""
+        self._headers = [*_HEADERS, ("Atomix-Process", urlencode(self.process))]
         self.is_closed = False
         self.has_reached_cluster = False
         """Whether the cluster has ever responded, which shows that the client's settings were right."""
@@ -270,7 +284,7 @@ class Transport:
             too_long._is_too_large = True
             raise too_long
         identity = request.identity = self._identity(request)
-        headers = [("Host", endpoint.authority), *_HEADERS, *request.headers.items()]
+        headers = [("Host", endpoint.authority), *self._headers, *request.headers.items()]
         if identity.token:
             headers.append(("Authorization", f"Bearer {identity.token}"))
         if request.content:

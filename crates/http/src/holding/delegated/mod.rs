@@ -12,8 +12,8 @@ mod listening;
 use std::sync::Arc;
 use std::time::Duration;
 
+use atomix::queue::Queue;
 use atomix::queue::op::{Done, Extend};
-use atomix::queue::{Queue, Returned};
 use atomix::resource::LocalTime;
 use atomix::resource::delegation::{
     self, Action, Answer, Call, Command, Origin, Promise, REQUEST, Shortage, Terms, reply_of,
@@ -218,20 +218,6 @@ impl SessionRequest {
         let ask = |tasks: TaskQueue| async move { Ok(tasks.waited_ms(token).await?) };
         let asking = async { self.caller.client().await?.find(path, ask).await };
         timeout(LIMIT, asking).await.ok()?.ok()??
-    }
-
-    /// Returns whether a task's last two attempts ended with their sessions. A promise doesn't carry the
-    /// queue's own suspicion, so this reads the task's errors. It gives up instead of failing.
-    pub(super) async fn is_suspect(&self, path: &str, task: Index, attempt: u32) -> Option<bool> {
-        const LIMIT: Duration = Duration::from_secs(1);
-        if attempt <= 2 {
-            return Some(false);
-        }
-        let ask = |tasks: TaskQueue| async move { Ok(tasks.get(task).await?) };
-        let asking = async { self.caller.client().await?.find(path, ask).await };
-        let errors = timeout(LIMIT, asking).await.ok()?.ok()???.errors;
-        let last_two = errors.last_chunk::<2>();
-        Some(last_two.is_some_and(|errors| errors.iter().all(|error| error.reason == Returned::SessionEnded)))
     }
 
     /// Extends a task's visibility timeout.
