@@ -5,6 +5,7 @@
 //! normally share one client. See `Caller::client` and `Caller::holding_client` for the exceptions.
 
 mod admission;
+mod bare;
 mod client;
 mod source;
 mod sources;
@@ -25,6 +26,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::admission::Verdict;
+pub(crate) use self::bare::Bare;
 pub(crate) use self::client::{Client, Plain};
 pub(crate) use self::source::Source;
 use self::sources::Sources;

@@ -1,6 +1,7 @@
-//! Routes for maps, values, numbers, topics and transactions, none of which require the caller to open a
-//! session.
+//! Routes for maps, sets, multimaps, values, numbers, IDs, topics and transactions, none of which require the
+//! caller to open a session.
 
+mod ids;
 mod keep_types;
 mod maps;
 mod numbers;
@@ -27,6 +28,7 @@ pub(crate) fn routes() -> Routes {
     maps::routes()
         .merge(values::routes())
         .merge(numbers::routes())
+        .merge(ids::routes())
         .merge(topics::routes())
         .merge(transactions::routes())
 }

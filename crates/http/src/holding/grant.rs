@@ -67,13 +67,14 @@ pub(super) enum Ending {
 
 impl Ending {
     /// The name of each `Ending` variant, indexed by the result of `code`.
-    pub(super) const NAMES: [&str; 3] = ["released", "done", "failed"];
+    pub(super) const NAMES: [&str; 4] = ["released", "done", "failed", "postponed"];
 
     /// Returns the number that represents this variant in a delegated session's stored state.
     pub(super) fn code(&self) -> u8 {
         match self {
             Ending::Release => 0,
             Ending::Done => atomix::resource::delegation::DONE,
+            Ending::Fail(_, Retry::Postponed(_)) => 3,
             Ending::Fail(..) => 2,
         }
     }

@@ -45,6 +45,7 @@ use self::grant::{Ending, Grant, Kind, Wanted};
 use self::keys::ContenderKey;
 pub(crate) use self::opening::Sessions;
 use self::rejection::Rejection;
+pub(crate) use self::semaphores::recorded_routes;
 use crate::gateway::{Routes, Shared};
 use crate::json::milliseconds;
 use crate::problem::{Code, Problem, Result};

@@ -31,7 +31,7 @@ pub(super) fn routes() -> Routes {
         Routes::new().routes(routes!(take_item)).routes(routes!(finish_item)).routes(routes!(fail_item));
     let tasks =
         Routes::new().routes(routes!(take_task)).routes(routes!(finish_task)).routes(routes!(fail_task));
-    let tasks = tasks.routes(routes!(stop_taking_tasks));
+    let tasks = tasks.routes(routes!(postpone_task)).routes(routes!(stop_taking_tasks));
     items.merge(tasks.routes(routes!(release_task)).routes(routes!(extend_task)))
 }
 
@@ -51,6 +51,24 @@ struct Extend {
     grant: u64,
     /// Keeps the task's visibility timeout (`patience_ms`) from expiring for this many milliseconds from now.
     by_ms: u64,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct Postpone {
+    /// The `grant` number that you received with the task.
+    grant: u64,
+    /// How long the task waits before it runs again, in milliseconds.
+    delay_ms: u64,
+}
+
+/// Why a task was postponed.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct TaskPostponement {
+    /// A message that the queue records among the task's errors.
+    reason: Option<String>,
 }
 
 /// Why a task failed, and whether to retry it.
@@ -223,6 +241,26 @@ async fn fail_task(
         (_, None) => Retry::AfterBackoff,
     };
     report(request, Kind::Task, &path, params, Ending::Fail(error, retry)).await
+}
+
+/// Runs a task again after a delay, without counting the attempt.
+///
+/// Use this when nothing is wrong with the task, but it is too early to run it. The task keeps its key, and
+/// later tasks in its group wait for it.
+#[utoipa::path(post, path = "/v1/tasks/postpone/{*path}", tag = "tasks", params(At, Postpone, SessionHeader),
+    request_body = Option<TaskPostponement>, responses(
+    (status = 204, description = "The task will run again after the delay"),
+    (status = 409, description = "The session no longer holds the task"),
+))]
+async fn postpone_task(
+    request: Result<SessionRequest>,
+    At(path): At,
+    Params(Postpone { grant, delay_ms }): Params<Postpone>,
+    Options(body): Options<TaskPostponement>,
+) -> Result<StatusCode, Rejection> {
+    let reason = Failure::new(body.reason.as_deref().unwrap_or("the worker postponed the task"));
+    let ending = Ending::Fail(reason, Retry::Postponed(delay_ms));
+    report(request, Kind::Task, &path, TakenGrant { grant }, ending).await
 }
 
 /// Returns a task to its position in the queue without counting the attempt.

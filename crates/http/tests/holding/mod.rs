@@ -1,6 +1,7 @@
 //! Tests HTTP sessions and the locks, leaderships and tasks that they hold.
 
 mod across_gateways;
+mod adjustments;
 mod completions;
 mod locks;
 mod losses;

@@ -116,7 +116,7 @@ class Grants:
                     holding.confirm(reply.data, reply.sent, session.valid_until)
                     holding.cluster = session.cluster
                     holding.watch_clock(session.validity)
-                    if holding.slot.take:
+                    if holding.slot.kind == "task":
                         self._time_limits.watch(holding)
                         session.listener.watch()
                     return True
@@ -133,7 +133,7 @@ class Grants:
             else:
                 if holding.slot.take:
                     session.forget(holding)
-                    holding.slot = Holding("task", holding.slot.path).slot
+                    holding.slot = Holding(holding.slot.kind, holding.slot.path).slot
                 if now() >= until:
                     return False
                 await self._transport.slots.rest(request, until)
@@ -223,21 +223,22 @@ class Grants:
         holding.end()
         post(forget)
 
-    def report(self, holding: Holding, result: str, body: Any = NO_BODY) -> Job[None]:
-        """Returns a job that reports a task's result. The cluster decides whether the result is too late."""
-        return self._write(self._report(holding, result, body))
+    def report(self, holding: Holding, result: str, body: Any = NO_BODY, **query: object) -> Job[None]:
+        """Returns a job that reports how an item or task ended. The cluster decides if that is too late."""
+        return self._write(self._report(holding, result, body, query))
 
     def _write(self, work: Coroutine[Any, Any, None]) -> Job[None]:
         return Job(work, self._transport.settings.timeout, lambda: Unknown(STALLED))
 
-    async def _report(self, holding: Holding, result: str, body: Any) -> None:
+    async def _report(self, holding: Holding, result: str, body: Any, query: dict[str, object]) -> None:
         try:
             session = self._owner(holding)
         finally:
             if not holding.is_inherited:
                 holding.end()
-        query = {"grant": holding.grant["grant"]}
-        request = session.request("POST", f"tasks/{result}{holding.slot.path}", query, body, is_write=True)
+        query["grant"] = holding.grant["grant"]
+        route = f"{'queues' if holding.slot.kind == 'item' else 'tasks'}/{result}{holding.slot.path}"
+        request = session.request("POST", route, query, body, is_write=True)
         reporting = session.give_back(holding, request)
         await asyncio.wait([reporting], timeout=self._transport.overtime(0))
         if not reporting.done():

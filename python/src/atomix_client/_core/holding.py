@@ -20,6 +20,7 @@ ROUTES = {
     "permits": "semaphores/holder",
     "leadership": "elections/leader",
     "membership": "groups/members",
+    "item": "queues/take",
     "task": "tasks/take",
 }
 
@@ -29,7 +30,7 @@ _count_loss = counter("atomix_client_grants_lost_total", "Locks, tasks and other
 class Slot(NamedTuple):
     """Identifies a grant within a session. A session has at most one grant in each slot.
 
-    For a task, `take` is the idempotency key of the request that takes it. For other grants, it is `None`.
+    For an item or a task, `take` is the idempotency key of the request that takes it. Otherwise it is `None`.
     """
 
     kind: str
@@ -46,7 +47,7 @@ class Holding:
     def __init__(
         self, kind: str, path: str, query: Mapping[str, object] | None = None, body: Any = NO_BODY
     ) -> None:
-        self.slot = Slot(kind, path, uuid.uuid4().hex if kind == "task" else None)
+        self.slot = Slot(kind, path, uuid.uuid4().hex if kind in ("item", "task") else None)
         self.key = uuid.uuid4().hex
         """The idempotency key that tells the cluster which requests are repeats of this one."""
         self.query = dict(query or {})

@@ -26,7 +26,7 @@ MAX_FENCES = 32
 """The most fences that a gateway accepts with one write."""
 SINGLE_FENCE_ROUTES = ("maps/", "values/", "numbers/", "queues/push/", "queues/pop/", "transactions")
 """The routes for which even a 0.2.0 gateway accepts one fence."""
-_FENCED_ROUTES = (*SINGLE_FENCE_ROUTES, "tasks/submit/", "topics/messages/")
+_FENCED_ROUTES = (*SINGLE_FENCE_ROUTES, "multimaps/", "sets/", "tasks/submit/", "topics/messages/")
 
 _VERDICTS = {"not-found", "condition-failed", "refused", "fenced", "wrong-kind", "lost"}
 """Error codes that give the cluster's final decision on a write, which also covers all earlier attempts."""

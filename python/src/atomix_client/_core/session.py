@@ -84,7 +84,7 @@ class Session:
         )
         if kind != "membership":
             request.headers["Idempotency-Key"] = take or holding.key
-        if take and is_measuring():
+        if kind == "task" and is_measuring():
             # This asks how long the task has waited, which costs the server a read.
             request.headers["Prefer"] = "timing"
         return request
@@ -144,7 +144,8 @@ class Session:
                 if reply.status != 200:
                     return
                 number = reply.data["grant"]
-            await self._insist(self.request("POST", f"tasks/release{path}", {"grant": number}))
+            route = "queues/fail" if kind == "item" else "tasks/release"
+            await self._insist(self.request("POST", route + path, {"grant": number}))
             return
         while True:
             request = self.request(

@@ -16,7 +16,7 @@ from .._core.postponements import Postponements
 from .._core.quarantine import Quarantine
 from .._core.scopes import contained
 from .._errors import Lost, NotDone
-from .._records import Dead, Retry
+from .._records import Dead, Postpone, Retry
 from .._time import Duration, now, seconds
 from . import _bridge
 from ._attempt import Attempt
@@ -194,6 +194,8 @@ class Worker(Generic[V]):
                 # effects.
                 _ = attempt.data
                 self._call(attempt)
+        except Postpone as postponement:
+            log.debug("task %d at %s was postponed: %s", attempt.id, attempt.path, postponement)
         except Exception as error:
             is_unexpected = not isinstance(error, Retry | Dead | Lost)
             log.warning(

@@ -14,7 +14,7 @@ from .._core.loop import log, post
 from .._core.postponements import Postponements
 from .._core.scopes import contained
 from .._errors import Lost, NotDone
-from .._records import Dead, Retry
+from .._records import Dead, Postpone, Retry
 from .._time import Duration, now, seconds
 from . import _bridge
 from ._attempt import Attempt
@@ -191,6 +191,8 @@ class Worker(Generic[V]):
                 # effects.
                 _ = attempt.data
                 await self._call(attempt)
+        except Postpone as postponement:
+            log.debug("task %d at %s was postponed: %s", attempt.id, attempt.path, postponement)
         except Exception as error:
             is_unexpected = not isinstance(error, Retry | Dead | Lost)
             log.warning(

@@ -20,7 +20,7 @@ use crate::{python, server};
 const CHECKS: &str = "not_a_server_error,status_code_conformance,content_type_conformance,\
     response_headers_conformance,response_schema_conformance";
 
-/// A set and shards for the hooks, which can't create them over HTTP.
+/// A set and shards that the hooks use for the routes of operators and of shards.
 const SET_PATH: &str = "schema/set";
 const SHARDS_PATH: &str = "schema/shards";
 
