@@ -142,6 +142,10 @@ def test_a_new_installation_runs_the_programs(
     assert read_line(worker) == "mail to ada@example.org"
     worker.terminate()
     assert worker.wait(WAIT) == 0
+    member = start("shards")
+    until(lambda: atomix.map("/sync/progress", int).get("initech"))
+    member.terminate()
+    assert member.wait(WAIT) == 0
     payments = atomix.task_queue("/payments", int)
     payment = payments.submit(5)
     start("once")

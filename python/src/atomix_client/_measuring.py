@@ -24,6 +24,7 @@ _KINDS = {
     "rate-limiters": "rate-limiter",
     "semaphores": "semaphore",
     "sets": "set",
+    "shards": "shards",
     "tasks": "queue",
     "topics": "topic",
     "transactions": "transaction",

@@ -103,6 +103,22 @@ class Leader(Generic[V]):
 
 
 @dataclass(frozen=True)
+class ShardOwner(Generic[V]):
+    """The member that owns a shard, as reported by `Shards.owner_of`."""
+
+    shard: int | str
+    """The number or name of the shard."""
+    member: str
+    """The name of the member."""
+    session: int
+    """The ID of the member's session."""
+    token: int
+    """The fencing token of this ownership."""
+    data: V | None
+    """The data that the member provided, such as its address, or `None` if it provided none."""
+
+
+@dataclass(frozen=True)
 class Member(Generic[V]):
     """A member of a `Group`, as reported by `Group.members` and `Group.watch`."""
 

@@ -5,6 +5,7 @@ mod ids;
 mod keep_types;
 mod maps;
 mod numbers;
+pub(crate) mod shards;
 mod topics;
 mod transactions;
 mod values;
@@ -31,6 +32,7 @@ pub(crate) fn routes() -> Routes {
         .merge(ids::routes())
         .merge(topics::routes())
         .merge(transactions::routes())
+        .merge(shards::routes())
 }
 
 /// How up to date a read must be. A `sequential` read is cheaper and may be stale, but it always reflects the

@@ -9,7 +9,9 @@ use atomix::queue::Failure;
 use atomix::queue::op::Retry;
 use atomix::resource::encoding::Any;
 use atomix::resource::limits::CLOCK_DRIFT;
+use atomix::shards::op::JoinWith;
 use serde::Serialize;
+use serde_json::Value;
 use utoipa::ToSchema;
 
 use crate::json::TaskNumber;
@@ -38,6 +40,9 @@ pub(super) enum Wanted {
     Task {
         key: String,
     },
+    ShardMember {
+        join: JoinWith,
+    },
 }
 
 impl Wanted {
@@ -49,6 +54,7 @@ impl Wanted {
             Wanted::Membership { .. } => Kind::Membership,
             Wanted::Item { .. } => Kind::Item,
             Wanted::Task { .. } => Kind::Task,
+            Wanted::ShardMember { .. } => Kind::ShardMember,
         }
     }
 
@@ -92,11 +98,21 @@ pub(super) enum Kind {
     Membership,
     Item,
     Task,
+    ShardMember,
+    Shard,
 }
 
 impl Kind {
-    pub(super) const ALL: [Kind; 6] =
-        [Kind::Lock, Kind::Permits, Kind::Leadership, Kind::Membership, Kind::Item, Kind::Task];
+    pub(super) const ALL: [Kind; 8] = [
+        Kind::Lock,
+        Kind::Permits,
+        Kind::Leadership,
+        Kind::Membership,
+        Kind::Item,
+        Kind::Task,
+        Kind::ShardMember,
+        Kind::Shard,
+    ];
 
     pub(super) fn is_taken(self) -> bool {
         matches!(self, Kind::Item | Kind::Task)
@@ -113,7 +129,7 @@ pub(super) enum Cause {
     Withdrawn,
 }
 
-/// Something that a session holds: a lock, permits, leadership, group membership, a queue item or a task.
+/// Something that a session holds: a lock, permits, leadership, a membership, an item, a task or a shard.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Grant {
     /// Identifies the grant within its session. Each `PUT` returns a new number, and you must use the latest
@@ -124,7 +140,8 @@ pub(super) struct Grant {
     /// How long you are guaranteed to remain the holder, in milliseconds. Measure this from just before you
     /// sent the request.
     pub(super) valid_for_ms: u64,
-    /// The fencing token of an exclusive lock, a leadership or a task. Each new holder gets a higher one.
+    /// The fencing token of an exclusive lock, a leadership, a task or a shard. Each new holder gets a higher
+    /// one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) token: Option<TaskNumber>,
     /// `token`, always as a string.
@@ -136,6 +153,15 @@ pub(super) struct Grant {
     /// The ID of the group member.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) member: Option<String>,
+    /// The number or name of the shard.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) shard: Option<Value>,
+    /// The total number of shards, unless they are named.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) shard_count: Option<u32>,
+    /// Whether the shard has to move. You still own it, so save your progress, and then release it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) is_stopping: Option<bool>,
     /// The ID of the task, which is the same for every attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) task: Option<TaskNumber>,
@@ -181,6 +207,9 @@ impl Grant {
             token_text: fence.map(|fence| fence.token.0.to_string()),
             fence: fence.map(|fence| fence.to_string()),
             member: None,
+            shard: None,
+            shard_count: None,
+            is_stopping: None,
             task: None,
             task_text: None,
             key: None,

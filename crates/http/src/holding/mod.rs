@@ -1,7 +1,7 @@
 //! Sessions for HTTP callers, and the locks, tasks and other things that they hold.
 //!
 //! - A *grant* is something that a session holds: a lock, permits, a leadership, a group membership, a queue
-//!   item or a task.
+//!   item, a task, a shard or the membership that owns it.
 //! - A response *promises* a grant for `valid_for_ms`. Until then, no other client can get the grant unless
 //!   the caller releases it.
 //! - A *take* is a request for an item or task. It has an idempotency key, so that it can be retried.
@@ -28,6 +28,7 @@ mod rejection;
 mod semaphores;
 mod session_header;
 mod sessions;
+mod shards;
 mod survivals;
 mod takes;
 
@@ -59,7 +60,7 @@ const WAIT_FACTOR: u32 = 4;
 
 pub(crate) fn routes() -> Routes {
     let exclusive = locks::routes().merge(semaphores::routes()).merge(elections::routes());
-    sessions::routes().merge(exclusive).merge(groups::routes()).merge(takes::routes())
+    sessions::routes().merge(exclusive).merge(groups::routes()).merge(takes::routes()).merge(shards::routes())
 }
 
 #[derive(Deserialize, IntoParams)]

@@ -8,6 +8,7 @@ mod losses;
 mod members;
 mod promises;
 mod sessions;
+mod shards;
 mod shared_sessions;
 mod stalls;
 mod takes;

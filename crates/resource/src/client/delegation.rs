@@ -54,7 +54,7 @@ pub async fn can_contend(session: &dyn Session) -> Result<bool, ResourceError> {
 /// Returns [`ResourceError::NotUnderstood`] if an unfinished upgrade keeps that feature disabled. The call
 /// also fails if the cluster doesn't respond.
 pub async fn check_completions(session: &dyn Session) -> Result<(), ResourceError> {
-    check_enabled(session, Feature::AbsentCallers).await
+    check_feature(session, Feature::AbsentCallers).await
 }
 
 /// Checks that the cluster supports [`Action::Listen`].
@@ -62,10 +62,18 @@ pub async fn check_completions(session: &dyn Session) -> Result<(), ResourceErro
 /// # Errors
 /// Fails in the same cases as [`check_completions`].
 pub async fn check_listening(session: &dyn Session) -> Result<(), ResourceError> {
-    check_enabled(session, Feature::LossNotices).await
+    check_feature(session, Feature::LossNotices).await
 }
 
-async fn check_enabled(session: &dyn Session, feature: Feature) -> Result<(), ResourceError> {
+/// Checks that the cluster lets delegated sessions own shards.
+///
+/// # Errors
+/// Fails for the same reasons as [`check_completions`].
+pub async fn check_shards(session: &dyn Session) -> Result<(), ResourceError> {
+    check_feature(session, Feature::HttpShards).await
+}
+
+async fn check_feature(session: &dyn Session, feature: Feature) -> Result<(), ResourceError> {
     let kind = feature.name();
     match state_of(session, kind).await? {
         Some(KindState::On) => Ok(()),
@@ -146,7 +154,7 @@ impl Wakes {
         wakes
     }
 
-    /// Like [`Wakes::new`], but for an [`Action::Listen`], which doesn't have to be abandoned.
+    /// Like [`Wakes::new`], but for an [`Action::Listen`] or an [`Action::Watch`], which leave nothing to abandon.
     pub fn of_listener(session: Arc<dyn Session>, number: u64) -> Self {
         let woken = Arc::new(Notify::new());
         let wake = woken.clone();

@@ -140,6 +140,11 @@ pub enum Action {
     ///
     /// This action needs the `(0.3.0 loss notices)` feature.
     Listen(u64),
+    /// Renews the session, and asks what the resource offers to the grant with this name. Unless the poll's
+    /// wait is zero, the session's next event wakes the poll.
+    ///
+    /// This action needs the `(0.3.0 http shards)` feature.
+    Watch(Name, Poll),
 }
 
 /// Identifies a request within a delegated session. Two requests with the same name count as the same
@@ -249,6 +254,9 @@ pub enum Answer {
     AlreadyWaiting,
     /// The grants that the session recently lost, ordered by number.
     Losses(Vec<Loss>),
+    /// The session was renewed. The bytes are the resource's offers, or `None` if the session doesn't hold
+    /// the watched grant.
+    Watched(Renewal, Option<Bytes>),
 }
 
 /// The limit that caused the servers to reject a command of a delegated session.
@@ -316,6 +324,7 @@ impl Command {
             Action::Ask(ask, _) | Action::Contend(ask, _) => Some(&ask.name.path),
             Action::Resume(name, ..)
             | Action::Abandon(name, _)
+            | Action::Watch(name, _)
             | Action::Withdraw(name)
             | Action::End { name, .. }
             | Action::Extend(name, ..) => Some(&name.path),
@@ -336,6 +345,7 @@ impl Command {
         match self {
             Command::Act(_, Action::Contend(..)) => &[Feature::Delegation, Feature::AlreadyHeld],
             Command::Act(_, Action::Listen(_)) => &[Feature::Delegation, Feature::LossNotices],
+            Command::Act(_, Action::Watch(..)) => &[Feature::Delegation, Feature::HttpShards],
             _ => &[Feature::Delegation],
         }
     }
@@ -419,6 +429,7 @@ mod tests {
             (Action::Extend(name(), 8, call(1)), &[&[7], NAME, &[8, 1, 1, 9]]),
             (Action::Contend(ask().into(), POLL), &[&[8], NAME, &[0; 16], &asked]),
             (Action::Listen(4), &[&[9, 4]]),
+            (Action::Watch(name(), POLL), &[&[10], NAME, &[4, 6]]),
         ];
         for (action, parts) in actions {
             let command = Command::Act(KEY, action);
@@ -437,6 +448,8 @@ mod tests {
         let lost = vec![Loss { number: 6, name: name(), is_revoked: true }];
         let renewed = Answer::Renewed(Renewal { valid_ms: 9, grants: Vec::new(), lost });
         assert_eq!(renewed.encode(), [&[63, 1, 9, 0, 1, 6], NAME, &[1]].concat());
+        let renewal = Renewal { valid_ms: 9, grants: Vec::new(), lost: Vec::new() };
+        assert_eq!(Answer::Watched(renewal, Some("o".into())).encode()[..], [63, 21, 9, 0, 0, 1, 1, b'o']);
         let granted = [&[63, 2, 1], NAME, &[2, 3, 1, 4, 1, b'd', 0, 0]].concat();
         assert_eq!(Answer::Granted(promise.into(), None).encode(), granted);
         let short: [(_, &[u8]); 19] = [

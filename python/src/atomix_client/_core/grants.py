@@ -140,9 +140,10 @@ class Grants:
 
     def _waits_for_rotation(self, holding: Holding) -> bool:
         """Returns whether to keep waiting after the servers rejected the client's certificate."""
-        # Workers and candidates run unattended, so they also wait if they start before their certificate
-        # is valid. For other callers, a client that has never worked is probably misconfigured.
-        return self._transport.has_reached_cluster or holding.slot.kind in ("task", "leadership")
+        # Workers, candidates and shard members run unattended, so they also wait if they start before their
+        # certificate is valid. For other callers, a client that has never worked is probably misconfigured.
+        is_unattended = holding.slot.kind in ("task", "leadership", "shard-member")
+        return self._transport.has_reached_cluster or is_unattended
 
     def _session_of(self, holding: Holding) -> Session | None:
         return next(
@@ -154,8 +155,12 @@ class Grants:
         """Reserves the holding's slot in a session that has it free, opening a new session if necessary."""
         while True:
             self._sessions = self.open_sessions()
+            is_member = holding.slot.kind == "shard-member"
             for session in self._sessions:
+                if session.is_reserved or (is_member and session.holdings):
+                    continue
                 if holding.slot not in session.holdings and len(session.holdings) < SESSION_GRANTS:
+                    session.is_reserved = is_member
                     session.holdings[holding.slot] = holding
                     return session
             if self._opening is None or self._opening.done():

@@ -21,6 +21,8 @@ ROUTES = {
     "leadership": "elections/leader",
     "membership": "groups/members",
     "item": "queues/take",
+    "shard-member": "shards/members",
+    "shard": "shards/holder",
     "task": "tasks/take",
 }
 
@@ -36,6 +38,13 @@ class Slot(NamedTuple):
     kind: str
     path: str
     take: str | None
+    number: int | None = None
+    """The grant number of a shard, because a session can own many shards at one path."""
+
+    @classmethod
+    def of(cls, grant: Mapping[str, Any]) -> "Slot":
+        number = grant["grant"] if grant["kind"] == "shard" else None
+        return cls(grant["kind"], grant["path"], grant.get("idempotency_key"), number)
 
 
 class Holding:

@@ -1,6 +1,7 @@
 """Keeps a session alive, and builds the requests that acquire and release its grants."""
 
 import asyncio
+import math
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
@@ -29,6 +30,8 @@ class Session:
         self.validity: float = opened.data["valid_for_ms"] / 1000
         self.valid_until: float = opened.sent + self.validity
         self.is_ended = False
+        self.is_reserved = False
+        """Whether a shard member has this session to itself."""
         self.holdings: dict[Slot, Holding] = {}
         """The holding in each slot.
 
@@ -69,7 +72,7 @@ class Session:
 
     def asking(self, holding: Holding, wait: float = 0, until: float = 0) -> Request:
         """Builds the request that acquires a grant. Repeating the request returns the same grant."""
-        kind, path, take = holding.slot
+        kind, path, take, _ = holding.slot
         if kind == "membership":
             wait = 0
         request = Poll(
@@ -88,6 +91,11 @@ class Session:
             # This asks how long the task has waited, which costs the server a read.
             request.headers["Prefer"] = "timing"
         return request
+
+    def polling_shards(self, path: str, version: str | None, wait: float) -> Request:
+        headers = {"Atomix-Session": self._id}
+        query = {"after": version}
+        return Poll("POST", f"shards/poll{path}", query, headers=headers, wait=wait, until=math.inf)
 
     def forget(self, holding: Holding) -> None:
         if self.holdings.get(holding.slot) is holding:
@@ -130,7 +138,7 @@ class Session:
             await self.renew()
 
     async def release(self, holding: Holding) -> None:
-        kind, path, take = holding.slot
+        kind, path, take, _ = holding.slot
         number = holding.grant.get("grant")
         if holding.is_spent:
             body = {"error": "its only attempt was interrupted"}
@@ -193,7 +201,7 @@ class Session:
         reply = await self.send(self.request("PUT", "sessions/current"), now() + self.validity / 2)
         self.validity = reply.data["valid_for_ms"] / 1000
         self.valid_until = reply.sent + self.validity
-        grants = {Slot(it["kind"], it["path"], it.get("idempotency_key")): it for it in reply.data["grants"]}
+        grants = {Slot.of(it): it for it in reply.data["grants"]}
         causes = {it["grant"]: it["cause"] for it in reply.data["lost"]}
         for holding in held:
             grant = grants.get(holding.slot)
@@ -217,6 +225,9 @@ class Session:
         lost = {Slot(it["kind"], it["path"], it.get("idempotency_key")): it for it in reply.data["lost"]}
         grants |= {slot: it for slot, it in lost.items() if slot.kind == "task" and slot.take}
         for slot in grants.keys() - known - self.holdings.keys():
+            if slot.kind == "shard":
+                # The member's poll reports this shard too.
+                continue
             # A delayed request acquired this grant after its caller gave up, so release it.
             stray = self.holdings[slot] = Holding(slot.kind, slot.path)
             stray.slot = slot

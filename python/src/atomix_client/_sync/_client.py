@@ -21,6 +21,7 @@ from ._multimap import MultiMap
 from ._queue import Queue
 from ._rate_limiter import RateLimiter
 from ._set import Set
+from ._shards import Shards
 from ._tasks import TaskQueue
 from ._topic import Topic
 from ._transaction import Transaction
@@ -208,6 +209,17 @@ class Client:
     def group(self, path: str, type: ValueType[V] = None) -> Group[V]:
         """Returns a handle to the group at `path`, whose members provide data of the given `type`."""
         return Group(self._link, path, codec_of(type))
+
+    def shards(self, path: str, layout: int | Iterable[str], type: ValueType[V] = None) -> Shards[V]:
+        """Returns a handle to the shards at `path`, without joining as a member.
+
+        Args:
+            path: The name of the shards, such as `/tenants`.
+            layout: The number of shards, or a list of their names. The first member creates the shards with
+                it. Later members must have the same layout, unless it was replaced with `Shards.set_layout`.
+            type: The type of the data that members provide.
+        """
+        return Shards(self._link, path, layout, codec_of(type))
 
     def task_queue(self, path: str, type: ValueType[V] = None) -> TaskQueue[V]:
         """Returns a handle to the task queue at `path`, whose tasks have payloads of the given `type`."""

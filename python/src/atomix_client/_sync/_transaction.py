@@ -42,7 +42,7 @@ _MAX_ADVANCE = 100_000
 A restore brings back old values with their old versions. It also makes the cluster's version jump to the
 current time in microseconds, which is much further than this.
 """
-_HELD = {"lock": "lock held", "leadership": "election held", "task": "tasks held"}
+_HELD = {"lock": "lock held", "leadership": "election held", "task": "tasks held", "shard": "shards held"}
 
 
 def timed(name: str, milliseconds: int | None) -> Part:

@@ -16,6 +16,8 @@ from ._rate_limiter import RateLimiter
 from ._rejoining import RejoiningMembership
 from ._schedules import RunningSchedule
 from ._set import Set, SetWithin
+from ._shard_member import Shard, ShardMember
+from ._shards import Shards
 from ._tasks import TaskQueue, TaskQueueWithin
 from ._topic import Topic, TopicWithin
 from ._transaction import Transaction
@@ -49,6 +51,9 @@ __all__ = [
     "Semaphore",
     "Set",
     "SetWithin",
+    "Shard",
+    "ShardMember",
+    "Shards",
     "Taken",
     "TaskQueue",
     "TaskQueueWithin",

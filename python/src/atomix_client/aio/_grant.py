@@ -209,7 +209,7 @@ class Grant:
 
 
 class Guard(Grant):
-    """A `Grant` that has a fencing token: an exclusive lock, a leadership or a task in progress.
+    """A `Grant` that has a fencing token: an exclusive lock, a leadership, a shard or a task in progress.
 
     A holder can stall and then continue writing after another client has taken over. The cluster rejects such
     late writes from the code that runs under the guard, as described in `Grant`. Elsewhere, pass the guard to

@@ -82,6 +82,16 @@ def prepare(noun: str, aspect: str, method: str, path: str) -> dict[str, Any]:
     return named
 
 
+def prepare_shards(aspect: str, method: str, path: str) -> dict[str, Any]:
+    """Like `prepare`, for the routes of shards."""
+    if (method, aspect) == ("PUT", "members"):
+        return {}
+    open_session()
+    membership = call("PUT", f"shards/members/{path}", {"name": "hook", "layout": 1})
+    [shard] = call("POST", f"shards/poll/{path}")["shards"]
+    return {"grant": (membership if aspect == "members" else shard)["grant"]}
+
+
 def lead(case: Any, is_plain: bool) -> None:
     """Points a request at a new resource. A plain request also loses all that could make it fail."""
     operation, path = case.operation, f"schema/{next(numbers)}"
@@ -91,7 +101,7 @@ def lead(case: Any, is_plain: bool) -> None:
         named["id"] = open_session() if aspect == "session" else None
         path = os.environ["SET_PATH"] if aspect == "sample" else path
     elif noun == "shards":
-        named, path = {}, os.environ["SHARDS_PATH"]
+        named = prepare_shards(aspect, case.method.upper(), path)
     else:
         named = prepare(noun, aspect, case.method.upper(), path)
     if "{path}" in operation.path:
@@ -99,6 +109,8 @@ def lead(case: Any, is_plain: bool) -> None:
     if is_plain:
         case.query = {each.name: case.query[each.name] for each in operation.query if each.is_required}
         case.headers = {each.name: f"plain-{path}" for each in operation.headers if each.is_required}
+        if noun == "shards" and case.method.upper() == "PUT":
+            case.body = {"name": "plain", "layout": 1} if aspect == "members" else 1
         if noun == "transactions":
             case.body = {"then": [{"op": "map put", "path": f"/{path}", "key": "k", "value": 1}]}
     elif next(numbers) % 3:

@@ -53,7 +53,12 @@ fn encoded(data: &Any) -> Result<Bytes> {
 
 impl Request {
     /// Creates a request that uses the `leave` command both to cancel the request and to release the grant.
-    fn new<R: Resource>(name: Name, request: Call, leave: Call, refusal: fn(&Bytes) -> Result<()>) -> Self {
+    pub(super) fn new<R: Resource>(
+        name: Name,
+        request: Call,
+        leave: Call,
+        refusal: fn(&Bytes) -> Result<()>,
+    ) -> Self {
         let ask = Ask {
             name,
             terms: digest(&[]),
@@ -82,7 +87,7 @@ impl Request {
     }
 
     /// Sets the parameters that must be the same when the caller repeats the request.
-    fn with_terms(mut self, terms: &[&[u8]]) -> Self {
+    pub(super) fn with_terms(mut self, terms: &[&[u8]]) -> Self {
         self.ask.terms = digest(terms);
         self
     }
@@ -104,6 +109,7 @@ impl Request {
             }
             Wanted::Leadership { data } => Request::candidacy(name, data.as_ref())?,
             Wanted::Membership { id, data } => Request::membership(name, id.clone(), encoded(data)?),
+            Wanted::ShardMember { join } => Request::shard_member(name, join),
             Wanted::Item { .. } => {
                 let mut take = Request::taking(name, &queue::Take { wait });
                 take.ask.release = Call::of(&queue::Leave { request, because: Returned::Failed });
@@ -197,6 +203,9 @@ pub(super) fn describe(kind: Kind, promise: &Promise) -> Result<Grant> {
         Grant { idempotency_key: name.key.clone(), ..Grant::new(*number, kind, &name.path, fence) };
     if kind == Kind::Membership {
         grant.member = Some(String::from_utf8_lossy(details).into());
+    }
+    if kind == Kind::Shard {
+        return super::shards::describe(grant, details);
     }
     if kind.is_taken() {
         let Assignment { id, attempt, is_last, key, extras } =

@@ -8,6 +8,7 @@ mod id;
 mod kinds;
 mod legacy;
 mod listening;
+mod shards;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -216,7 +216,10 @@ impl Registry {
             addresses.entry(session).or_default().push(address);
         }
         for (id, addresses) in addresses {
-            self.with_agent(cx, id, |agent| addresses.into_iter().for_each(|address| agent.follow(address)));
+            self.with_agent(cx, id, |agent| {
+                addresses.into_iter().for_each(|address| agent.follow(address));
+                agent.wake_watchers();
+            });
             self.state.delegations.set_timer(cx);
         }
     }

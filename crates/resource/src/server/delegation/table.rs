@@ -273,7 +273,14 @@ mod tests {
             only_poll: Some(poll),
             bytes: 6,
             loss,
+            watchers: Vec::new(),
         });
+        let mut watched = promised.clone();
+        if let Stage::Promised(promised) = &mut watched {
+            promised.watchers.push(poll);
+        }
+        assert_eq!(codec::to_bytes(&watched), [&[3, 1, 8, 9], &codec::to_bytes(&promised)[1..]].concat());
+        assert_eq!(codec::from_bytes::<Stage>(&codec::to_bytes(&watched)).unwrap(), watched);
         let stages = [(10, asked), (11, promised.clone()), (12, promised)];
         let mut delegate = Delegate {
             secret: [1; 16],

@@ -2,6 +2,7 @@
 
 mod asking;
 mod ending;
+mod watching;
 
 use std::time::Duration;
 
@@ -66,6 +67,7 @@ impl Agent<'_, '_> {
             Action::Contend(ask, poll) => self.contend(*ask, gateway, poll),
             Action::Resume(name, terms, poll) => self.resume(&name, terms, gateway, poll),
             Action::Abandon(name, poll) => self.abandon(&name, gateway, poll),
+            Action::Watch(name, poll) => self.watch(&name, gateway, poll),
             Action::Withdraw(name) => self.withdraw(&name),
             Action::End { name, number, how, call } => self.end(&name, number, how, call),
             Action::Extend(name, number, call) => self.extend(&name, number, &call),
