@@ -22,7 +22,9 @@ CLOSING_TIME = 3.0
 
 
 class Session:
-    def __init__(self, transport: Transport, opened: Reply, time_limits: TimeLimits, survivals: Survivals) -> None:
+    def __init__(
+        self, transport: Transport, opened: Reply, time_limits: TimeLimits, survivals: Survivals
+    ) -> None:
         self._transport = transport
         self._survivals = survivals
         self._id: str = opened.data["session"]

@@ -64,7 +64,11 @@ class Adapter:
                 options.append(f"--postpone-on={EXIT_CODES['postpone']}=1ms")
                 self.run("tasks", "work", f"{self.path}/tasks", *options, *self.job("task"))
             case "join":
-                options = [f"--shards={command['shards']}", f"--member={command['name']}", "--restart-grace=0s"]
+                options = [
+                    f"--shards={command['shards']}",
+                    f"--member={command['name']}",
+                    "--restart-grace=0s",
+                ]
                 self.run("shards", "run", f"{self.path}/shards", *options, *self.job("shard"))
             case "await_loss" | "await_stop":
                 signal.pause()
@@ -87,7 +91,9 @@ class Adapter:
             case "next_id":
                 return self.run("ids", "next", f"{self.path}/ids").strip()
             case "set_permits":
-                return int(self.run("semaphore", "set", f"{self.path}/semaphore", f"--permits={command['permits']}"))
+                return int(
+                    self.run("semaphore", "set", f"{self.path}/semaphore", f"--permits={command['permits']}")
+                )
             case "schedule":
                 self.run("tasks", "schedule", f"{self.path}/tasks", "s", "tick", "--every=1s")
             case _:
