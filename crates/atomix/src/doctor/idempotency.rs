@@ -4,8 +4,8 @@ use super::evidence::Evidence;
 use super::resources::NEAR_QUOTA;
 use super::{Finding, Severity, Subject};
 
-const REMEDY: &str = "upgrade the Python package, which then numbers its writes; other HTTP callers should send \
-    keys of the form `atomix-numbered:ID:NUMBER:RANDOM`, as the HTTP reference describes";
+const REMEDY: &str = "upgrade the Python package, which then numbers its writes; other HTTP callers should \
+    send keys of the form `atomix-numbered:ID:NUMBER:RANDOM`, as the HTTP reference describes";
 
 pub(super) fn examine(evidence: &Evidence) -> Option<Finding> {
     let usage = evidence.record_usage.filter(|usage| usage.percent >= NEAR_QUOTA)?;

@@ -188,6 +188,15 @@ impl Caller {
         }
     }
 
+    /// Returns whether the cluster accepts the numbers of writes. This prefers an existing client, because
+    /// [`Caller::client`] would count the request twice.
+    pub(crate) async fn accepts_numbers(&self) -> Result<bool> {
+        match self.known.sources.present(&self.source).or_else(|| self.known.client.present()) {
+            Some(client) => client.accepts_numbers().await,
+            None => self.client().await?.accepts_numbers().await,
+        }
+    }
+
     /// Counts a request, and connects a dedicated client in the background if `source` has become busy.
     /// Requests use the shared client in the meantime, or if connecting fails.
     fn count(&self, sources: &Sources, source: &Source) {

@@ -71,8 +71,8 @@ struct KeyHeader {
     /// Using the key for a different request fails with status 422.
     ///
     /// The cluster can store about 950 such keys per second. To write faster, number your writes with keys of
-    /// the form `atomix-numbered:ID:NUMBER:RANDOM`, and make one write at a time with each ID. The cluster then
-    /// keeps only the latest key of each ID, and rejects earlier ones with the code `stale-number`.
+    /// the form `atomix-numbered:ID:NUMBER:RANDOM`, and make one write at a time with each ID. The cluster
+    /// then keeps only the latest key of each ID, and rejects earlier ones with the code `stale-number`.
     #[param(rename = "Idempotency-Key", nullable = false, pattern = "^[!-~]{1,255}$")]
     key: Option<String>,
 }
@@ -133,7 +133,7 @@ async fn answer(shared: &Shared, request: Request, next: Next) -> Result<Respons
     }
     let mut keyed = keyed_request(&caller, &key, &parts, &body);
     if let Some((id, number)) = number {
-        let is_accepted = caller.client().await?.accepts_numbers().await?;
+        let is_accepted = caller.accepts_numbers().await?;
         keyed = keyed.numbered(&[caller.identity().as_bytes(), id.as_bytes()], number, is_accepted);
     }
     caller.keyed = Some(keyed.clone());
@@ -206,8 +206,8 @@ fn conclusion(finding: Finding, response: Response) -> Option<Result<Response>> 
         }
         Finding::StaleNumber => Err(Problem::new(
             Code::StaleNumber,
-            "the ID in this `Idempotency-Key` was already used with this number or a higher one: if this is the \
-             write's first attempt, send it again with a new ID",
+            "the ID in this `Idempotency-Key` was already used with this number or a higher one: if this is \
+             the write's first attempt, send it again with a new ID",
         )),
         Finding::NeedsNumber => {
             Err(Problem::new(Code::Unavailable, "the cluster finished an upgrade during this request: retry"))

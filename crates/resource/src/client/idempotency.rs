@@ -115,11 +115,11 @@ impl KeyedRequest {
         KeyedRequest(Arc::new(Shared { key, fingerprint, number: None, withholds_number: false, progress }))
     }
 
-    /// Makes this new request one of a writer's numbered writes. Its record then replaces that of the writer's
-    /// previous write, and the servers reject lower numbers.
+    /// Makes this new request one of a writer's numbered writes. Its record then replaces that of the
+    /// writer's previous write, and the servers reject lower numbers.
     ///
-    /// `writer` must contain the caller's identity and the ID that the caller chose, and the request's key must
-    /// determine both `writer` and `number`. Pass the result of [`accepts_numbers`] as `is_accepted`.
+    /// `writer` must contain the caller's identity and the ID that the caller chose, and the request's key
+    /// must determine both `writer` and `number`. Pass the result of [`accepts_numbers`] as `is_accepted`.
     #[must_use]
     pub fn numbered(self, writer: &[&[u8]], number: u64, is_accepted: bool) -> Self {
         let number = Some(WriteNumber { writer: hash(writer), number });

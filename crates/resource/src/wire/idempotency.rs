@@ -177,7 +177,8 @@ pub struct RecordUsage {
 }
 
 impl RecordUsage {
-    /// Returns whether the records belong to the client with this name. `None` stands for all unnamed clients.
+    /// Returns whether the records belong to the client with this name. `None` stands for all unnamed
+    /// clients.
     #[must_use]
     pub fn is_of(&self, name: Option<&str>) -> bool {
         self.owner == name.map_or(0, owner_named)

@@ -3,8 +3,8 @@
 A *writer* has a random ID, and makes one write at a time. The cluster keeps the record of each writer's
 latest write, and rejects lower numbers. A client therefore has about as many writers as concurrent writes.
 
-A process that was copied, as in a restored VM snapshot, starts with the same writers as the original. Each key
-therefore also has a random part, so that the cluster rejects the second use of a number.
+A process that was copied, as in a restored VM snapshot, starts with the same writers as the original. Each
+key therefore also has a random part, so that the cluster rejects the second use of a number.
 """
 
 import secrets

@@ -189,7 +189,7 @@ class Request:
     def keyed(self) -> "Request":
         """Marks this request as a write, and gives it a new idempotency key so that it applies at most once.
 
-        A numbered key is only chosen at the next attempt, so that a write doesn't hold a writer while it waits.
+        A numbered key is only chosen at the next attempt, so that a waiting write holds no writer.
         """
         self.release_writer()
         self.is_write = True
@@ -209,8 +209,8 @@ class Request:
     def release_writer(self) -> None:
         """Gives up this write's record. Call this only once the caller knows the outcome, and so won't retry.
 
-        The writer of a repeated write is abandoned instead. An earlier attempt may still be on its way through
-        a 0.2.0 gateway, which ignores numbers, and only the record can stop that attempt.
+        The writer of a repeated write is abandoned instead. An earlier attempt may still be on its way
+        through a 0.2.0 gateway, which ignores numbers, and only the record can stop that attempt.
         """
         writer, self._writer = self._writer, None
         if writer and not self.is_repeated:

@@ -164,8 +164,8 @@ impl Registry {
     /// Predicts how an encoded [`Keyed`] could affect the size of the state. Idempotency records count toward
     /// the memory quota, but not toward the byte quota.
     ///
-    /// A numbered write is admitted whenever its command would be. Its record usually replaces another, and the
-    /// table's own limits bound the rest.
+    /// A numbered write is admitted whenever its command would be. Its record usually replaces another, and
+    /// the table's own limits bound the rest.
     pub(crate) fn growth_by_keyed(&self, measure: Measure, session: SessionId, keyed: &[u8]) -> Growth {
         let Some(keyed) = Keyed::decode(keyed) else { return Growth::Stores };
         let is_repeat = self.state.idempotency.get(&keyed.key).is_some();

@@ -1,8 +1,8 @@
 //! Measures writes and linearizable reads per second over HTTP. Atomix and etcd take turns within each round.
 //!
 //! One load generator drives Atomix's `/v1/maps/entry` and etcd's `/v3/kv` routes over persistent
-//! connections, each with one request in flight, and checks every response. Each write to Atomix has a numbered
-//! idempotency key, so that it would be safe to retry.
+//! connections, each with one request in flight, and checks every response. Each write to Atomix has a
+//! numbered idempotency key, so that it would be safe to retry.
 
 use std::hash::{BuildHasher, RandomState};
 use std::path::PathBuf;

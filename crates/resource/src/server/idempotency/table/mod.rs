@@ -140,7 +140,8 @@ impl IdempotencyRecords {
         self.bytes + self.by_owner.get(&owner).unwrap_or(&0)
     }
 
-    /// Returns whether there is space for a new record of `owner`, which may replace that of `number`'s writer.
+    /// Returns whether there is space for a new record of `owner`, which may replace that of `number`'s
+    /// writer.
     pub(super) fn has_space(&self, owner: Owner, number: Option<&WriteNumber>) -> bool {
         let replaces = number.is_some_and(|number| self.by_writer.contains_key(&number.writer));
         self.claim_of(owner) < 2 * MOST_BYTES + if replaces { REPLACEMENT_RESERVE } else { 0 }
@@ -209,8 +210,8 @@ impl IdempotencyRecords {
         (!self.by_writer.is_empty()).then(|| numbers.collect())
     }
 
-    /// Assigns numbers to the records with these keys. Returns `None` if a key has no record, or if a key or a
-    /// writer appears twice.
+    /// Assigns numbers to the records with these keys. Returns `None` if a key has no record, or if a key or
+    /// a writer appears twice.
     pub(crate) fn with_numbers(mut self, numbers: Vec<(Hash, WriteNumber)>) -> Option<Self> {
         for (key, number) in numbers {
             let place = *self.by_key.get(&key)?;

@@ -50,7 +50,8 @@ fn m11_a_client_leaves_room_for_the_records_of_others_also_after_a_snapshot() {
 #[test]
 fn m11_old_large_responses_make_space_but_every_client_keeps_its_newest() {
     let mut records = IdempotencyRecords::default();
-    // The first client is the oldest, but has nothing to spare. The others write until nothing can be dropped.
+    // The first client is the oldest, but has nothing to spare. The others write until nothing can be
+    // dropped.
     let mut counts = Vec::new();
     for owner in 0..9 {
         let fits = |count: &usize| {
