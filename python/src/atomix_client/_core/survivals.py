@@ -23,14 +23,15 @@ class Survivals:
 
     def note(self, holding: Holding) -> None:
         """Records that this process outlived the session of a grant."""
-        if holding.slot.take:
-            grant = holding.grant
+        grant = holding.grant
+        # A plain queue's item has no ID, and neither has a lost task that only a renewal told us about.
+        if "task" in grant:
             self._unreported.append((holding.slot.path, f"{grant['task']}:{grant['attempt']}"))
 
     @contextmanager
     def attached(self, request: Request, slot: Slot) -> Iterator[None]:
         """Adds a report to a request for a task. If the block fails, a later request repeats the report."""
-        report = [it for it in self._unreported if slot.take and it[0] == slot.path][:PER_REQUEST]
+        report = [it for it in self._unreported if slot.kind == "task" and it[0] == slot.path][:PER_REQUEST]
         for it in report:
             self._unreported.remove(it)
         if report:
