@@ -4,7 +4,7 @@ import pytest
 
 from atomix_client.aio import Attempt, Client
 from tests.support.relay import Relay
-from tests.support.servers import SHORT, WAIT
+from tests.support.servers import SHORT, WAIT, Dev
 from tests.support.tasks import together, until
 
 POLL = b"GET /v1/sessions/current/losses"
@@ -34,6 +34,17 @@ async def test_a_session_polls_for_losses_once_it_holds_a_task(
             assert attempt.is_valid and await jobs.abort(attempt.id)
             assert await attempt.lost(WAIT)
         assert count(relay, RENEWAL) == 0
+
+
+async def test_the_poll_also_reports_the_loss_of_another_grant(
+    atomix: Client, dev: Dev, path: str
+) -> None:
+    await atomix.task_queue(path, int).submit(1)
+    async with Client(dev.url, session_timeout=LONG) as far:
+        attempt = await far.task_queue(path, int).take(WAIT)
+        guard = await far.lock(f"{path}/lock").acquire()
+        dev.revoke(f"{path}/lock")
+        assert await guard.lost(WAIT) and attempt and attempt.is_valid
 
 
 async def test_a_loss_that_overtakes_its_task_is_not_missed(atomix: Client, relay: Relay, path: str) -> None:

@@ -26,6 +26,10 @@ _REFUSALS = ("no-route", "needs-upgrade", "limit")
 """The error codes of a gateway that is too old or too busy. It still serves the client's other requests."""
 
 
+def _is_running_task(holding: Holding) -> bool:
+    return holding.slot.kind == "task" and bool(holding.grant) and not (holding.is_ended or holding.loss())
+
+
 class LossListener:
     def __init__(self, session: "Session", time_limits: TimeLimits) -> None:
         self._session = session
@@ -44,13 +48,9 @@ class LossListener:
         if self._polling:
             self._polling.cancel()
 
-    def _tasks(self) -> list[Holding]:
-        holdings = self._session.holdings.values()
-        return [it for it in holdings if it.slot.take and it.grant and not (it.is_ended or it.loss())]
-
     async def _poll(self) -> None:
         session = self._session
-        while not session.is_ended and self._tasks():
+        while not session.is_ended and any(map(_is_running_task, session.holdings.values())):
             wait = min(WAIT, session.validity)
             known = ",".join(str(it["grant"]) for it in self._lost)
             query = {"wait_ms": milliseconds(wait), "known": known or None}
@@ -73,7 +73,7 @@ class LossListener:
         causes = {it["grant"]: it["cause"] for it in self._lost}
         for holding in self._session.holdings.values():
             if cause := causes.get(holding.grant.get("grant")):
-                if holding.slot.take and not (holding.is_ended or holding.loss()):
+                if _is_running_task(holding):
                     # The cluster doesn't say that the time limit was the cause.
                     self._time_limits.enforce_if_near(holding)
                 holding.note_verdict(cause)

@@ -224,7 +224,7 @@ class Session:
             if holding.loss() and now() > holding.valid_until and not holding.slot.take:
                 self.give_back(holding)
         # An aborted task holds up its group until it is released, even if the task never arrived here.
-        lost = {Slot(it["kind"], it["path"], it.get("idempotency_key")): it for it in reply.data["lost"]}
+        lost = {Slot.of(it): it for it in reply.data["lost"]}
         grants |= {slot: it for slot, it in lost.items() if slot.kind == "task" and slot.take}
         for slot in grants.keys() - known - self.holdings.keys():
             if slot.kind == "shard":
