@@ -11,7 +11,7 @@ from atomix_client import Conflict, Fenced, Lost, NotDone, ResultLost, SetChange
 from atomix_client.aio import Client, Guard
 from pytest_atomix._faults import Faults
 from tests.support.relay import Relay
-from tests.support.servers import SHORT, WAIT, Dev
+from tests.support.servers import SHORT, WAIT, Dev, cli
 from tests.support.tasks import sleep, together, until
 
 
@@ -158,6 +158,20 @@ async def test_an_item_is_kept_through_renewals_and_returns_with_its_session(dev
             assert taken and taken.is_valid and await other.queue(path).take(0.1) is None
         returned = await other.queue(path).take(WAIT)
         assert returned and returned.attempts == 2
+
+
+async def test_a_lost_item_doesnt_delay_the_news_of_a_lost_task(dev: Dev, path: str) -> None:
+    async with Client(dev.url, session_timeout=3600) as atomix:
+        queue, jobs = atomix.queue(f"{path}/q"), atomix.task_queue(f"{path}/t")
+        await queue.push(1)
+        await jobs.submit(1)
+        item, attempt = await queue.take(WAIT), await jobs.take(WAIT)
+        assert item and attempt
+        cli(f"delete {queue.path} --force --timeout 1m --cluster {dev.address}")
+        assert await item.lost(WAIT)
+        with unfenced():
+            await jobs.abort(attempt.id)
+        assert await attempt.lost(WAIT)
 
 
 async def test_a_lost_item_stops_writes_until_the_next_one_replaces_it(atomix: Client, path: str) -> None:

@@ -176,10 +176,7 @@ class Attempt(Guard, Generic[V]):
         with self._meter.reporting("failed" if self._has_begun else "unreadable"):
             await self._call(self._grants.report(self._holding, "fail", body))
 
-    @_bridge.runs_in_caller
-    def postpone(
-        self, delay: Duration, reason: str = "the handler postponed the task"
-    ) -> Coroutine[Any, Any, None]:
+    async def postpone(self, delay: Duration, reason: str = "the handler postponed the task") -> None:
         """Ends this attempt, and runs the task again after `delay` without using up an attempt.
 
         A handler can raise `Postpone` instead. The queue records `reason` as the task's error.
@@ -188,7 +185,7 @@ class Attempt(Guard, Generic[V]):
             NotDone: The server is too old to postpone a task. The client releases the task instead, at its
                 next session renewal. The other errors are the same as for `fail`.
         """
-        return self.fail(Postpone(reason, after=delay))
+        await self.fail(Postpone(reason, after=delay))
 
     @_bridge.runs_in_caller
     def release(self) -> Coroutine[Any, Any, None]:
