@@ -179,7 +179,13 @@ impl ShardPoll<'_> {
             held.map(|promise| self.contact.grant(Kind::Shard, promise, sent)).collect::<Result<_>>()?;
         let lost = renewal.lost.into_iter().filter(|loss| is_shard(&loss.name)).map(|loss| {
             let cause = if loss.is_revoked { Cause::Revoked } else { Cause::Withdrawn };
-            LostGrant { grant: loss.number, kind: Kind::Shard, path: loss.name.path, cause }
+            LostGrant {
+                grant: loss.number,
+                kind: Kind::Shard,
+                path: loss.name.path,
+                cause,
+                idempotency_key: None,
+            }
         });
         let lost = Vec::from_iter(lost);
         // A hash of the contents needs no state, and is the same at every gateway.
