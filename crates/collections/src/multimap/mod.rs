@@ -22,7 +22,7 @@
 //! # }
 //! ```
 
-pub(crate) mod handle;
+mod handle;
 mod within;
 
 pub use self::handle::DistributedMultiMap;

@@ -1,14 +1,13 @@
 //! The queue and task routes that don't need a session. See `holding::takes` for the others.
 //!
-//! Each write is a single command, so it can be retried with an idempotency key. The exceptions are reviving or
-//! discarding all dead tasks, which doesn't accept a key, and running a schedule, which doesn't need one.
+//! Each write is a single command, so it can be retried with an idempotency key. The exception is reviving or
+//! discarding all dead tasks, which doesn't accept a key.
 //!
 //! Handles are always opened without settings, so that an existing queue keeps the ones that it has.
 
 mod items;
 mod listing;
 mod outcomes;
-mod schedules;
 mod settings;
 mod tasks;
 
@@ -16,7 +15,6 @@ use atomix::resource::encoding::Any;
 use atomix::{DistributedQueue, DistributedTaskQueue};
 
 pub(crate) use self::listing::{Counts, counts_of};
-pub(crate) use self::schedules::unrecorded_routes;
 use crate::gateway::Routes;
 
 pub(crate) type Queue = DistributedQueue<Any>;
@@ -27,6 +25,5 @@ pub(crate) fn routes() -> Routes {
         .merge(tasks::routes())
         .merge(listing::routes())
         .merge(outcomes::routes())
-        .merge(schedules::routes())
         .merge(settings::routes())
 }

@@ -3,7 +3,6 @@
 mod decoding;
 mod handles;
 mod idempotency;
-mod numbered_writes;
 mod opening;
 mod permissions;
 mod rights;

@@ -68,8 +68,7 @@ class Replacement:
         try:
             while True:
                 try:
-                    with request.settling():
-                        return await self.transport.call(request)
+                    return await self.transport.call(request)
                 except AtomixError as error:
                     if not (recovery := protection.recover(error)):
                         raise

@@ -47,8 +47,7 @@ def send_write(link: Link, request: Request) -> Reply:
     protection: Protection = request.protection
     while True:
         try:
-            with request.settling():
-                return read(link, request)
+            return read(link, request)
         except AtomixError as error:
             if not (recovery := protection.recover(error)):
                 raise

@@ -46,8 +46,7 @@ async def send_write(link: Link, request: Request) -> Reply:
     protection: Protection = request.protection
     while True:
         try:
-            with request.settling():
-                return await read(link, request)
+            return await read(link, request)
         except AtomixError as error:
             if not (recovery := protection.recover(error)):
                 raise

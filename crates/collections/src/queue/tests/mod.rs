@@ -10,7 +10,6 @@ mod last_attempts;
 mod measuring;
 mod outcomes;
 mod pacing;
-mod quarantine;
 mod rejected;
 mod released;
 mod task_model;

@@ -1,10 +1,7 @@
-//! Routes for individual map entries. Sets and multimaps are stored as maps, so their routes are here too.
+//! Routes for individual map entries.
 
 mod batches;
-mod elements;
-mod multimaps;
 mod ranges;
-mod sets;
 mod spelling;
 mod watch;
 
@@ -31,8 +28,7 @@ type Map = DistributedMap<Any, Any>;
 
 pub(super) fn routes() -> Routes {
     let entries = Routes::new().routes(routes!(get_entry, put_entry, remove_entry));
-    let maps = entries.routes(routes!(get_entry_ttl, set_entry_ttl)).merge(ranges::routes());
-    maps.merge(sets::routes()).merge(multimaps::routes())
+    entries.routes(routes!(get_entry_ttl, set_entry_ttl)).merge(ranges::routes())
 }
 
 #[derive(Deserialize, IntoParams)]

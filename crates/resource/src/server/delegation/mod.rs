@@ -13,17 +13,13 @@
 //! |---|---|
 //! | `session`, `table` | Hold the replicated state. |
 //! | `agent` | Calls resources on behalf of one session. |
-//! | `notices` | Tells callers about losses. |
-//! | `stalls` | Postpones deadlines after the leader stalled. |
 //! | `admission` | Checks a command before the leader logs it. |
 //! | `legacy` | Preserves the rules for log entries from older releases. |
 
 mod admission;
 mod agent;
 mod legacy;
-mod notices;
 mod session;
-mod stalls;
 pub(crate) mod table;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -151,7 +147,7 @@ impl Registry {
         act: impl FnOnce(&mut Agent<'_, '_>) -> T,
     ) -> Option<T> {
         let mut session = self.state.delegations.take(id)?;
-        let result = Agent { registry: self, cx, id, session: &mut session }.noticing_losses(act);
+        let result = act(&mut Agent { registry: self, cx, id, session: &mut session });
         self.state.delegations.put(id, session);
         Some(result)
     }
@@ -186,7 +182,6 @@ impl Registry {
     pub(crate) fn postpone_delegations(&mut self, cx: &mut EntryContext<'_>) {
         let postpone =
             if self.is_on(cx, Feature::AbsentCallers) { Delegate::postpone } else { legacy::postpone };
-        self.state.delegations.excuse_stall(cx.time());
         self.state.delegations.postpone_deadlines(cx, postpone);
     }
 
@@ -196,7 +191,6 @@ impl Registry {
         if let Some(mut session) = self.state.delegations.take(id) {
             Agent { registry: self, cx, id, session: &mut session }.end_holdings_before_cleanup();
             self.state.delegations.note_absences(id, &session);
-            self.state.delegations.listeners.wake(cx, id);
             self.state.delegations.set_timer(cx);
         }
     }
@@ -216,10 +210,7 @@ impl Registry {
             addresses.entry(session).or_default().push(address);
         }
         for (id, addresses) in addresses {
-            self.with_agent(cx, id, |agent| {
-                addresses.into_iter().for_each(|address| agent.follow(address));
-                agent.wake_watchers();
-            });
+            self.with_agent(cx, id, |agent| addresses.into_iter().for_each(|address| agent.follow(address)));
             self.state.delegations.set_timer(cx);
         }
     }
