@@ -55,12 +55,6 @@ def test_each_program_has_a_name_and_the_basic_ones_are_short() -> None:
     assert len(PROGRAMS["readme"].splitlines()) == 5
 
 
-def test_the_commands_use_the_port_that_the_cluster_is_started_on() -> None:
-    page = (ROOT / FILES[0]).read_text()
-    started = re.findall(r"^atomix dev --port (\d+)", page, re.MULTILINE)
-    assert set(re.findall(r"--cluster 127.0.0.1:(\d+)", page)) == set(started)
-
-
 def test_the_fault_example_fails_without_its_lock(tmp_path: Path) -> None:
     unfenced = PROGRAMS["faults"].replace("with atomix.lock(", "with nullcontext(")
     unfenced = "from contextlib import nullcontext\n" + unfenced.replace("save_report", "save_unfenced")
@@ -130,7 +124,17 @@ def test_a_new_installation_runs_the_programs(
         code = left.pop(name).replace("http://127.0.0.1:8700", url)
         return stack.enter_context(running(python, "-uc", code, cwd=tmp_path, stdout=subprocess.PIPE))
 
-    for name in ("readme", "package", "lock", "unfenced", "data", "producer", "transfer", "asyncio"):
+    for name in (
+        "readme",
+        "package",
+        "lock",
+        "unfenced",
+        "data",
+        "producer",
+        "transfer",
+        "asyncio",
+        "others",
+    ):
         assert start(name).wait(WAIT) == 0, name
     assert read_line(start("leader")).startswith("leading")
     assert read_line(start("watch")) == "added tea {'cents': 310}"
@@ -138,9 +142,15 @@ def test_a_new_installation_runs_the_programs(
     assert read_line(worker) == "mail to ada@example.org"
     worker.terminate()
     assert worker.wait(WAIT) == 0
+    member = start("shards")
+    until(lambda: atomix.map("/sync/progress", int).get("initech"))
+    member.terminate()
+    assert member.wait(WAIT) == 0
     payments = atomix.task_queue("/payments", int)
     payment = payments.submit(5)
     start("once")
     until(lambda: (task := payments.get(payment.id)) is None or task.error)
     assert atomix.number("/revenue").get() == 5
+    start("schedule")
+    until(atomix.task_queue("/digests").schedules)
     assert not left

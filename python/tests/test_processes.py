@@ -1,5 +1,6 @@
 """Tests forks, signals and GIL contention, each in a separate Python process."""
 
+import json
 import os
 import signal
 import subprocess
@@ -11,7 +12,7 @@ import pytest
 
 from atomix_client import Client
 from tests.support.relay import Relay
-from tests.support.servers import ROOT, SHORT, WAIT, read_line, running, until
+from tests.support.servers import ROOT, SHORT, WAIT, Dev, cli, read_line, running, until
 from tools.generate import synchronous
 
 Start = Callable[[str], subprocess.Popen[str]]
@@ -152,3 +153,22 @@ def test_calls_that_keep_the_gil_lose_a_lock_only_if_one_is_too_long(start: Star
     """)
     assert read_line(program) == "kept"
     assert "GIL" in read_line(program)
+
+
+def test_operators_see_the_requests_of_a_busy_holder_in_its_own_session(
+    start: Start, dev: Dev, path: str
+) -> None:
+    job = start("""
+        async with atomix.lock(PATH):
+            while True:
+                await atomix.number(PATH + "/n").add()
+    """)
+
+    def is_busy_holder() -> bool:
+        sessions = json.loads(cli(f"session list --json --sort rate --cluster {dev.address}"))
+        own = [it for it in sessions if (it["client"]["reported"] or {}).get("pid") == job.pid]
+        if not own or own[0]["commands"] < 20:
+            return False
+        return path in cli(f"session show {own[0]['session']} --cluster {dev.address}")
+
+    until(is_busy_holder)

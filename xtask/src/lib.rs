@@ -82,7 +82,7 @@ enum Task {
     Dist(dist::Arguments),
     /// Check the Python scripts and the package (needs ruff and mypy)
     Python {
-        /// Run the package's tests against real servers instead
+        /// Run the package's tests and the suite for all clients against real servers instead
         #[arg(long)]
         tests: bool,
     },

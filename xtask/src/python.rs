@@ -49,9 +49,11 @@ pub(crate) fn check_package(action: &str) -> Result<End> {
     let target = target_directory()?;
     let mut check = Command::new(root().join("python/check"));
     if action == "test" {
-        let build = ["build", "--quiet", "--locked", "--bin", "atomix"];
-        pass(cargo(&build).args(["--package", "atomix-cli", "--package", product::PACKAGE]))?;
+        let build = ["build", "--quiet", "--locked", "--bin", "atomix", "--bin", "client-adapter"];
+        let packages = ["atomix-cli", "atomix-tests", product::PACKAGE];
+        pass(cargo(&build).args(packages.map(|name| format!("--package={name}"))))?;
         check.env("ATOMIX", target.join("debug/atomix"));
+        check.env("RUST_ADAPTER", target.join("debug/client-adapter"));
     }
     pass(check.arg(action).env("CARGO_TARGET_DIR", target))?;
     Ok(End::Passed)

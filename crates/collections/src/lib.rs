@@ -48,8 +48,9 @@ pub use crate::queue::{DistributedQueue, DistributedTaskQueue, QueueError, Taken
 pub use crate::register::register;
 pub use crate::set::{DistributedSet, SetChange, SetStream};
 
-/// Internal types of maps, sets and multimaps, exposed for `atomix export` and `atomix import`.
+/// Internal types of maps, sets and multimaps, exposed for `atomix export`, `atomix import` and the gateway.
 #[doc(hidden)]
 pub mod tables {
     pub use crate::map::table::{Maps, MultiMaps, Sets, Span, Table, op, stored_entries};
+    pub use crate::multimap::handle::pairs_of;
 }

@@ -19,10 +19,13 @@ use crate::gateway::{Routes, Shared};
 use crate::problem::{PROBLEM_JSON, Problem, ProblemBody};
 use crate::request::style;
 
-const SUMMARY: &str = "The HTTP API for Atomix's replicated maps, values, numbers, topics, queues, \
-    locks, elections, groups and rate limiters. `{path}` is the path of a resource and may contain slashes. \
+const SUMMARY: &str = "The HTTP API for Atomix's replicated maps, sets, multimaps, values, numbers, IDs, \
+    topics, queues, locks, semaphores, elections, groups and rate limiters. \
+    `{path}` is the path of a resource and may contain slashes. \
     Every error has an `effect` field that tells you whether the request took effect: \
-    `not-done`, `unknown` or `done`.";
+    `not-done`, `unknown` or `done`. To let operators see which program is busy, send the same `program`, \
+    `host` and `pid` as for your sessions with every request, URL-encoded as in \
+    `Atomix-Process: program=job.py&host=web-1&pid=4242`.";
 
 /// Headers that make a write conditional.
 const CONDITIONS: [&str; 3] = ["If-Match", "If-None-Match", "Atomix-Fence"];

@@ -4,8 +4,8 @@
 //! each of them. A few commands can't be part of a transaction. Such a command carries the first token, and
 //! the gateway checks the others just before it sends the command.
 
+use atomix::resource::Handle;
 use atomix::resource::idempotency::Finding;
-use atomix::resource::{Handle, Resource, ResourceHandle};
 use atomix::{FencingToken, Transaction, TransactionError, Version};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
@@ -13,7 +13,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use tokio::time::Instant;
 use utoipa::IntoParams;
 
-use crate::callers::{Caller, Plain};
+use crate::callers::{Bare, Caller, Plain};
 use crate::problem::{Code, Problem, Reason, Result};
 use crate::request::Condition;
 use crate::request::idempotency::is_replay;
@@ -28,8 +28,9 @@ const MAX_FENCES: usize = 32;
 pub(crate) struct FenceHeader {
     /// The `fence` string that you received with a lock, leadership or task. The cluster rejects the write if
     /// there has been a newer holder. You can send up to 32 fences, separated by commas, and must then still
-    /// hold all of them. When you change only a TTL or submit a task with `keep_outcome`, the first fence is
-    /// checked atomically with the write, and the others just before it.
+    /// hold all of them. When you change only a TTL, remove all values of a multimap's key, or submit a task
+    /// with `keep_outcome`, the first fence is checked atomically with the write, and the others just before
+    /// it.
     #[param(rename = "Atomix-Fence", nullable = false, example = "8.9, 12.40")]
     fence: Option<String>,
 }
@@ -178,17 +179,6 @@ fn problem(error: TransactionError) -> Problem {
         }
         TransactionError::Failed(_, error) => error.into(),
         error => error.into(),
-    }
-}
-
-/// Lets a client open a bare [`Handle`].
-struct Bare<R>(Handle<R>);
-
-impl<R: Resource> ResourceHandle for Bare<R> {
-    type State = R;
-
-    fn from_handle(handle: Handle<R>) -> Self {
-        Bare(handle)
     }
 }
 

@@ -65,8 +65,10 @@ impl Gateway {
     /// You can call this method outside a tokio runtime. The router only needs a runtime to handle requests.
     pub fn router(&self) -> Router {
         let recorded = data::routes().merge(queues::routes()).merge(rate_limiters::recorded_routes());
-        let repeatable =
-            request::idempotency::repeatable(recorded, &self.shared).merge(rate_limiters::routes());
+        let recorded = recorded.merge(holding::recorded_routes());
+        let repeatable = request::idempotency::repeatable(recorded, &self.shared)
+            .merge(rate_limiters::routes())
+            .merge(queues::unrecorded_routes());
         let routes = repeatable.merge(holding::routes()).merge(operators::routes(&self.shared));
         let api = description::serve(routes)
             .method_not_allowed_fallback(async || {

@@ -10,6 +10,7 @@ mod holding;
 #[cfg(feature = "http2")]
 mod http2;
 mod idempotency;
+mod numbered_writes;
 mod numbers;
 mod operators;
 mod options;
@@ -19,8 +20,10 @@ mod processes;
 mod queues;
 mod rate_limiters;
 mod rights;
+mod schedules;
 mod second_occurrence;
 mod server;
+mod sets;
 mod support;
 mod tags;
 mod transactions;

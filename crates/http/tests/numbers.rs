@@ -12,7 +12,7 @@ use crate::support::World;
 /// Log indexes. A restore sets them to the microseconds since 2020, which stay exact until 2305.
 const INDEXES: &str = "session version applied_index commit_index OpenedSession.number ClusterSessionPage.next \
     ClusterRevokedHolder.token Contender.token ElectedLeader.token /v1/cluster/revoke/{path}.token \
-    /v1/cluster/session.id /v1/cluster/sessions.page";
+    /v1/cluster/session.id /v1/cluster/sessions.page ShardOwner.token";
 /// Numbers that count up from zero, and amounts.
 const COUNTS: &str = "grant server leader term lag total limit entries bytes commands sessions subscriptions \
     survives ready due delayed unreadable in_hand dead capacity read_micros counters gauges pid \

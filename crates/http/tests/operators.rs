@@ -216,7 +216,7 @@ async fn a_revocation_hits_only_the_named_grant() {
 
 #[tokio::test(start_paused = true)]
 async fn sessions_are_listed_and_ended() {
-    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let World { atomix, http, cluster, .. } = World::new(1).await;
     let guard = atomix.lock("/lock").await.unwrap().lock().await.unwrap();
     let id = atomix.session().await.unwrap().id();
     let first = http.get("/v1/cluster/sessions?limit=1").await.ok();
@@ -224,7 +224,6 @@ async fn sessions_are_listed_and_ended() {
     let second = http.get(&format!("/v1/cluster/sessions?page={}", first["next"])).await.ok();
     let own = &second["sessions"][0];
     assert_eq!((&own["own"], &second["next"]), (&json!(true), &Value::Null));
-    assert_eq!(http.delete(&format!("/v1/cluster/session?id={}", own["session"])).await.problem().0, 409);
     assert_eq!(http.get("/v1/cluster/doctor").await.ok()["survives"], 0);
 
     let uri = format!("/v1/cluster/session?id={id}");
@@ -232,6 +231,16 @@ async fn sessions_are_listed_and_ended() {
     assert_eq!(http.delete(&uri).await.status, 202);
     guard.lost().await;
     assert_eq!(http.delete("/v1/cluster/session?id=999999").await.problem(), (404, "not-found"));
+
+    // The only session that an operator can't end is the one that carries nothing but such actions.
+    let acting =
+        cluster.client().await.unwrap().sessions().await.unwrap().into_iter().map(|session| session.client);
+    let is_acting = |client: &atomix::overview::ClientInfo| {
+        client.reported.as_ref().is_some_and(|it| it.label.contains("operator"))
+    };
+    let acting = Vec::from_iter(acting.filter(is_acting));
+    assert_eq!(http.delete(&format!("/v1/cluster/session?id={}", acting[0].session)).await.problem().0, 409);
+    assert_eq!(http.delete(&format!("/v1/cluster/session?id={}", own["session"])).await.status, 202);
 }
 
 #[tokio::test(start_paused = true)]

@@ -123,6 +123,14 @@ async fn prepare(http: &Http, has_values: bool) {
             http.delete(&uri).await.ok();
         }
     }
+    let [of_set, of_multimap] = if has_values { ["add", "put"] } else { ["remove"; 2] };
+    let elements = json!({"then": [
+        {"op": format!("set {of_set}"), "path": "/sets", "value": 1},
+        {"op": format!("multimap {of_multimap}"), "path": "/multimaps", "key": 1, "value": 1},
+    ]});
+    http.post("/v1/transactions", elements).await.ok();
+    http.put("/v1/semaphores/permits/semaphores", 1).await.ok();
+    http.post("/v1/tasks/schedule/tasks?name=1&every_ms=9007199254740991", 1).await.ok();
     http.put("/v1/numbers/value/numbers", 1).await.ok();
     http.post("/v1/queues/push/queues", 1).await.ok();
     http.put("/v1/tasks/settings/tasks", json!({})).await.ok();
@@ -136,6 +144,8 @@ async fn state(http: &Http) -> Value {
         format!("/v1/maps/entry/{JSON_KEY}"),
         "/v1/values/value/values".into(),
         "/v1/numbers/value/numbers".into(),
+        "/v1/multimaps/entries/multimaps".into(),
+        "/v1/semaphores/permits/semaphores".into(),
         "/v1/queues/counts/queues".into(),
         "/v1/tasks/counts/tasks".into(),
     ] {
@@ -325,6 +335,8 @@ async fn each_stream_resumes_at_each_of_its_ids_without_a_loss() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let election = atomix.election("/elections").await.unwrap();
     let group = atomix.group::<()>("/groups").await.unwrap();
+    let set = atomix.set::<i32>("/sets").await.unwrap();
+    let multimap = atomix.multimap::<u8, i32>("/multimaps").await.unwrap();
     let mut candidacy = None;
     for route in routes_with(&http, "Last-Event-ID").await {
         let uri = &route[0].uri;
@@ -341,6 +353,8 @@ async fn each_stream_resumes_at_each_of_its_ids_without_a_loss() {
                     events.push(first.next_of_resource().await);
                     ids.push(first.last_id.clone());
                 }
+                "sets" => _ = set.add(&number).await.unwrap(),
+                "multimaps" => _ = multimap.put(&1, &number).await.unwrap(),
                 "values" => _ = http.put("/v1/values/value/values", number).await.ok(),
                 "numbers" => _ = http.put("/v1/numbers/value/numbers", number).await.ok(),
                 "topics" => _ = http.post("/v1/topics/messages/topics", number).await.ok(),

@@ -99,7 +99,7 @@ async fn rights_at_another_prefix_open_no_resource() {
             let mut uri = path.replace("{path}", "secret?");
             for parameter in operation["parameters"].as_array().unwrap() {
                 let is_needed = parameter["required"] == true
-                    || ["id", "grant"].contains(&parameter["name"].as_str().unwrap());
+                    || ["id", "grant", "every_ms"].contains(&parameter["name"].as_str().unwrap());
                 if parameter["in"] == "query" && is_needed {
                     let value = sample(&description, &parameter["schema"]).to_string();
                     uri += &format!("&{}={}", parameter["name"].as_str().unwrap(), value.trim_matches('"'));
@@ -111,7 +111,7 @@ async fn rights_at_another_prefix_open_no_resource() {
                 if path.contains("/take/") { caller.with("idempotency-key", "1") } else { caller.clone() };
             let reply = caller.send(&method.to_uppercase(), &uri, body).await;
             // A release needs no right, and the session has got no grant that it could name.
-            let reports = ["/done/", "/extend/", "/tasks/fail/"];
+            let reports = ["/done/", "/extend/", "/tasks/fail/", "/postpone/", "/shards/fail/"];
             let is_report = reports.iter().any(|step| path.contains(step));
             if reply.status != if uri.contains("&grant=") && !is_report { 404 } else { 403 } {
                 wrong.push(format!("{method} {uri}: {}", reply.json));
@@ -240,4 +240,29 @@ async fn a_reserve_member_lets_a_caller_in_only_if_the_voters_do() {
     assert_eq!(status().await, 200);
     add_rules(&cluster.client().await.unwrap()).await;
     assert_eq!(status().await, 401);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_can_neither_resize_nor_schedule_nor_change_a_multimap() {
+    let ruled = Ruled::new().await;
+    let (owner, _) = ruled.caller("owner", &[Right::Write, Right::Own], "/shop").await;
+    let (reader, _) = ruled.caller("reader", &[Right::Read], "/shop").await;
+    // A transaction would need the permission to create these resources.
+    for absent in ["sets/value/shop/s?value=1", "multimaps/entry/shop/m?key=1&value=1"] {
+        assert_eq!(reader.get(&format!("/v1/{absent}")).await.problem(), (404, "not-found"));
+    }
+    let put = json!({"op": "multimap put", "path": "/shop/m", "key": 1, "value": 1});
+    owner.post("/v1/transactions", json!({"then": [put]})).await.ok();
+    for (method, write, read) in [
+        ("PUT", "semaphores/permits/shop/p", "semaphores/permits/shop/p"),
+        ("DELETE", "multimaps/entries/shop/m?key=1", "multimaps/count/shop/m"),
+        ("POST", "tasks/schedule/shop/t?name=n&every_ms=1", "tasks/schedules/shop/t"),
+    ] {
+        let uri = format!("/v1/{write}");
+        owner.with("idempotency-key", write).send(method, &uri, "1").await.ok();
+        // Let the schedule become due.
+        std::thread::sleep(std::time::Duration::from_millis(2));
+        assert_eq!(reader.send(method, &uri, "1").await.problem(), (403, "forbidden"), "{uri}");
+        reader.get(&format!("/v1/{read}")).await.ok();
+    }
 }

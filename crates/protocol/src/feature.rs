@@ -206,6 +206,14 @@ features! {
     FarSkips: "(0.3.0 far skips)", V0_3_0, Registry;
     /// Revoking one shard doesn't affect the other shards of its owner.
     SingleRevocations: "(0.3.0 single revocations)", V0_3_0, Registry;
+    /// HTTP callers can retry any number of writes safely, and large stored responses don't block new writes.
+    NumberedWrites: "(0.3.0 numbered writes)", V0_3_0, Registry;
+    /// A worker that receives a task suspected of crashing workers gets no other task for a while.
+    Quarantine: "(0.3.0 quarantine)", V0_3_0, Registry;
+    /// HTTP holders learn of a loss right away, and an aborted task blocks its group until its worker confirms.
+    LossNotices: "(0.3.0 loss notices)", V0_3_0, Registry;
+    /// HTTP callers can own shards.
+    HttpShards: "(0.3.0 http shards)", V0_3_0, Registry;
 }
 
 /// Returns the oldest release that supports every feature for which `is_on` returns `true`, or `None` if

@@ -17,7 +17,8 @@
 //! the resource skips it, because the caller already got a response and may never poll again.
 
 pub use crate::client::delegation::{
-    Wakes, await_delivery, can_contend, check_completions, is_available, open_error, reply_of, send,
+    Wakes, await_delivery, can_contend, check_completions, check_listening, check_shards, is_available,
+    open_error, reply_of, send,
 };
 pub use crate::state::delegation::{Commands, Held, Holdable, Standing};
 pub use crate::wire::delegation::{

@@ -2,10 +2,11 @@
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Any, Generic, Literal, TypeAlias
 
 from ._codec import K, V
-from ._time import Duration, milliseconds
+from ._time import Duration, milliseconds, seconds
 
 Outcome: TypeAlias = Literal["done", "dead", "removed"]
 """How a task finished.
@@ -38,6 +39,16 @@ class Change(Generic[K, V]):
     """The value after the change, or `None` if the entry was removed."""
     old: V | None
     """The value before the change, or `None` if there was none that the handle's type can decode."""
+
+
+@dataclass(frozen=True)
+class SetChange(Generic[V]):
+    """A change to a set or a multimap, as reported by `Set.watch` and `MultiMap.watch`."""
+
+    kind: Literal["added", "removed"]
+    """Whether the value was added or removed. Expiring and clearing both count as removing."""
+    value: V
+    """The set's value, or the multimap's `(key, value)` pair."""
 
 
 @dataclass(frozen=True)
@@ -92,6 +103,22 @@ class Leader(Generic[V]):
 
 
 @dataclass(frozen=True)
+class ShardOwner(Generic[V]):
+    """The member that owns a shard, as reported by `Shards.owner_of`."""
+
+    shard: int | str
+    """The number or name of the shard."""
+    member: str
+    """The name of the member."""
+    session: int
+    """The ID of the member's session."""
+    token: int
+    """The fencing token of this ownership."""
+    data: V | None
+    """The data that the member provided, such as its address, or `None` if it provided none."""
+
+
+@dataclass(frozen=True)
 class Member(Generic[V]):
     """A member of a `Group`, as reported by `Group.members` and `Group.watch`."""
 
@@ -143,6 +170,22 @@ class Task(Generic[V]):
     If a Python handler raised an exception other than `Retry` or `Dead`, the exception's type and message are
     followed by lines that say where it was raised.
     """
+    tick: datetime | None = None
+    """The time in UTC for which a schedule submitted the task, or `None` if no schedule did."""
+
+
+@dataclass(frozen=True)
+class ScheduleInfo:
+    """A queue's record of one of its schedules, as returned by `TaskQueue.schedules`."""
+
+    name: str
+    """The name under which clients run the schedule."""
+    times: str
+    """When the schedule runs, such as `every 600s` or `30 2 * * * in Europe/Berlin`."""
+    last_tick: datetime | None
+    """The scheduled time in UTC of the last task that the schedule added, or `None` if it added none."""
+    next_tick: datetime | None
+    """The next scheduled time in UTC, if it is known. It only gets a task if a client runs the schedule."""
 
 
 @dataclass(frozen=True)
@@ -174,7 +217,7 @@ class QueueSettings:
     """How many times a task may run before it becomes dead, including the first run.
 
     By default there is no limit, so a task that always fails is retried forever. With a limit of 1, a task
-    runs at most once, unless you call `Attempt.release` or revive the task.
+    runs at most once, unless you release, postpone or revive it.
     """
     patience: Duration | None = None
     """The visibility timeout: how long a worker can keep a task before the queue offers it again.
@@ -214,6 +257,21 @@ class Retry(Exception):
     ) -> None:
         super().__init__(reason)
         self._after_ms = milliseconds(after)
+
+
+class Postpone(Retry):
+    """An exception that your task handler can raise to run the task later, without using up an attempt.
+
+    Use it when nothing is wrong with the task, but it is too early to run it. The task keeps its key, and
+    later tasks in its group wait for it.
+
+    Args:
+        reason: The message that the queue records for this attempt.
+        after: How long the queue waits before it runs the task again.
+    """
+
+    def __init__(self, reason: str = "the handler postponed the task", *, after: Duration) -> None:
+        super().__init__(reason, after=seconds(after))
 
 
 class Dead(Exception):

@@ -4,7 +4,7 @@ import math
 import sys
 import time
 from collections.abc import Callable
-from datetime import timedelta
+from datetime import datetime, timedelta, timezone
 from functools import partial
 from typing import TypeAlias
 
@@ -46,3 +46,9 @@ def limit(name: str, duration: Duration | None) -> int | None:
     if seconds(duration) == 0:
         raise ValueError(f"`{name}` must be more than zero: for no limit, leave it out or pass None")
     return milliseconds(duration)
+
+
+def moment(unix_ms: int | None) -> datetime | None:
+    """Converts a time in a response."""
+    epoch = datetime(1970, 1, 1, tzinfo=timezone.utc)
+    return None if unix_ms is None else epoch + timedelta(milliseconds=unix_ms)

@@ -105,6 +105,7 @@ async def test_any_other_ending_frees_the_work(atomix: Client, path: str) -> Non
     async with atomix.lock(path):
         await started()
     endings: list[Callable[[Any], Any]] = [Attempt.done, Attempt.release, commit, fail, postpone]
+    endings.append(lambda attempt: attempt.postpone(3600))
     for place, end in enumerate(endings):
         jobs = atomix.task_queue(f"{path}/{place}", int)
         await jobs.configure(QueueSettings(attempts=2, backoff=(0, 0)))
@@ -115,7 +116,7 @@ async def test_any_other_ending_frees_the_work(atomix: Client, path: str) -> Non
         await end(attempt)
         await started()
         await number.add()
-    assert await number.get() == 11
+    assert await number.get() == 13
 
 
 async def test_a_write_that_a_release_overtakes_takes_effect(atomix: Client, relay: Relay, path: str) -> None:
@@ -195,12 +196,17 @@ async def test_the_cluster_checks_every_guard_of_every_kind_of_write(
 ) -> None:
     async with Client(relay.url, session_timeout=3600) as far:
         value, jobs = far.value(f"{path}/v", int), far.task_queue(f"{path}/out", int)
+        pairs = far.multimap(f"{path}/m", int)
+        await pairs.put("k", 1)
 
         async def commit() -> None:
             async with far.transaction() as txn:
                 value.within(txn).set(1)
 
         writes: list[Callable[[], Awaitable[object]]] = [
+            partial(pairs.put, "k", 2),
+            partial(pairs.renew, "k", 1, 3600),
+            partial(pairs.remove_all, "k"),
             partial(value.set, 1),
             partial(value.update, lambda _: 1),
             partial(jobs.submit, 1),

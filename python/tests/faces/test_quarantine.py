@@ -6,8 +6,6 @@ from functools import partial
 from http.client import HTTPConnection
 from typing import Any
 
-import pytest
-
 from atomix_client import QueueSettings
 from atomix_client.aio import Attempt, Client
 from tests.support.relay import Relay
@@ -50,11 +48,7 @@ async def submit_suspects(atomix: Client, dev: Dev, path: str, names: str) -> No
     await jobs.pause()
 
 
-@pytest.mark.parametrize("is_warm", [False, True])
-async def test_suspects_run_alone_and_other_tasks_together(
-    atomix: Client, dev: Dev, path: str, is_warm: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("atomix_client._core.quarantine.QUARANTINE", 600)
+async def test_suspects_run_alone_and_other_tasks_together(atomix: Client, dev: Dev, path: str) -> None:
     await submit_suspects(atomix, dev, path, "ab")
     jobs = atomix.task_queue(path, str)
     numbers = {task.data: task.attempts + 1 async for task in jobs.list("waiting")}
@@ -70,61 +64,34 @@ async def test_suspects_run_alone_and_other_tasks_together(
             await until(lambda: {"x", "y"} <= set(events))
             worker.stop()
 
-    async def feed() -> None:
-        if is_warm:
-            # All of the worker's requests are open when the suspects arrive.
-            await until(lambda: len(worker._quarantine._asking) == 3)
-            await jobs.resume()
-            await until(lambda: events)
-        for name in "xy":
-            await jobs.submit(name)
-        await jobs.resume()
-
+    for name in "xy":
+        await jobs.submit(name)
+    await jobs.resume()
     worker = jobs.worker(handle, concurrency=3)
-    worker._quarantine._is_cautious = not is_warm
-    await together(worker.run, feed)
+    await worker.run()
     assert "".join(events[:4]) in ("aAbB", "bBaA") and sorted(events[4:]) == ["x", "y"]
 
 
-async def test_a_long_suspect_holds_up_other_tasks_only_for_a_while(
-    atomix: Client, dev: Dev, path: str, monkeypatch: pytest.MonkeyPatch
+async def test_the_queue_does_not_suspect_a_task_that_its_worker_outlived(
+    atomix: Client, relay: Relay, path: str
 ) -> None:
-    monkeypatch.setattr("atomix_client._core.quarantine.QUARANTINE", 0.2)
-    await submit_suspects(atomix, dev, path, "a")
-    jobs = atomix.task_queue(path, str)
-    await jobs.submit("x")
-    await jobs.resume()
-    begun = []
-
-    async def handle(attempt: Attempt[str]) -> None:
-        begun.append((attempt.data, attempt._holding.grant["is_suspect"]))
-        await until(lambda: len(begun) == 2)
-        worker.stop()
-
-    worker = jobs.worker(handle, concurrency=2)
-    await worker.run()
-    assert begun == [("a", True), ("x", False)]
-
-
-async def test_a_worker_does_not_suspect_a_task_that_it_outlived(
-    atomix: Client, relay: Relay, path: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("atomix_client._core.quarantine.QUARANTINE", 600)
     jobs = atomix.task_queue(path, str)
     await jobs.configure(SETTINGS)
     await jobs.submit("a")
     begun = []
+    taken: list[object] = []
 
     async def handle(attempt: Attempt[str]) -> None:
         begun.append(attempt.data)
-        if attempt.data == "x":
-            worker.stop()
-        elif attempt.number <= 2:
+        if attempt.number <= 2:
             relay.cut()
             await attempt.lost()
         else:
+            # In a quarantine, this request would get nothing.
             await jobs.submit("x")
-            await until(lambda: "x" in begun)
+            other = await far.task_queue(path, str).take(timeout=0)
+            taken.append(other and other.data)
+            worker.stop()
 
     async def is_returned() -> bool:
         return not (await jobs.counts()).in_hand
@@ -136,5 +103,6 @@ async def test_a_worker_does_not_suspect_a_task_that_it_outlived(
             relay.heal()
 
     async with Client(relay.url, session_timeout=SHORT) as far:
-        worker = far.task_queue(path, str).worker(handle, concurrency=2)
+        worker = far.task_queue(path, str).worker(handle)
         await together(worker.run, heal)
+    assert taken == ["x"]

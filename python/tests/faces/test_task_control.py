@@ -8,41 +8,15 @@ import pytest
 from atomix_client import Fenced, Lost, NotDone, QueueSettings
 from atomix_client.aio import Attempt, Client
 from tests.support.relay import Relay
-from tests.support.servers import SHORT, WAIT, Dev
+from tests.support.servers import WAIT, Dev
 from tests.support.tasks import together, until
-
-
-async def test_an_aborted_task_stops_before_its_group_continues(dev: Dev, path: str) -> None:
-    async with Client(dev.url, session_timeout=SHORT) as atomix:
-        jobs, steps = atomix.task_queue(path, str), []
-        first = await jobs.submit("first", key="k", group="g", keep_outcome=True)
-        await jobs.submit("second", group="g")
-
-        async def handle(attempt: Attempt[str]) -> None:
-            steps.append(attempt.data)
-            if attempt.data == "second":
-                worker.stop()
-                return
-            try:
-                await attempt.lost(WAIT)
-            finally:
-                steps.append("valid" if attempt.is_valid else "stopped")
-
-        async def abort() -> None:
-            await until(lambda: steps)
-            assert not await jobs.cancel(first.id) and await jobs.abort_by_key("k")
-
-        worker = jobs.worker(handle, concurrency=2)
-        await together(worker.run, abort)
-        assert steps == ["first", "stopped", "second"]
-        assert await jobs.wait(first.id, WAIT) == "removed" and not await jobs.abort(first.id)
 
 
 async def test_an_aborted_attempt_can_neither_write_nor_finish(atomix: Client, path: str) -> None:
     jobs = atomix.task_queue(path, int)
-    await jobs.submit(1)
+    await jobs.submit(1, key="k")
     attempt = await jobs.take(WAIT)
-    assert attempt and await jobs.abort(attempt.id)
+    assert attempt and not await jobs.cancel(attempt.id) and await jobs.abort_by_key("k")
     with pytest.raises(Fenced):
         await atomix.number(f"{path}/n").fenced(attempt).add()
     with pytest.raises(Lost):

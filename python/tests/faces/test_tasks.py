@@ -7,7 +7,7 @@ import pytest
 from atomix_client import Dead, Lost, NotDone, QueueSettings, Retry, Submitted, TaskCounts, Unmet
 from atomix_client.aio import Attempt, Client
 from tests.support.relay import Relay
-from tests.support.servers import SHORT, WAIT, Dev
+from tests.support.servers import WAIT, Dev
 from tests.support.tasks import sleep, together, until
 
 EMPTY = TaskCounts(0, 0, 0, 0, False)
@@ -153,22 +153,6 @@ async def test_exceeding_the_patience_costs_neither_the_task_nor_a_renewal(relay
         assert not any(request.startswith(b"PUT /v1/sessions") for request in relay.requests)
 
 
-async def test_a_long_task_runs_once(dev: Dev, path: str) -> None:
-    runs = []
-
-    async def handle(attempt: Attempt[int]) -> None:
-        runs.append(attempt.number)
-        await sleep(SHORT + 1)
-        worker.stop()
-
-    async with Client(dev.url, session_timeout=SHORT) as atomix:
-        jobs = atomix.task_queue(path, int)
-        await jobs.submit(1)
-        worker = jobs.worker(handle, concurrency=2)
-        await worker.run()
-        assert runs == [1] and await jobs.counts() == EMPTY
-
-
 async def test_a_result_counts_after_the_patience_until_the_task_passes_on(atomix: Client, path: str) -> None:
     jobs = atomix.task_queue(path, int)
     await jobs.configure(QueueSettings(patience=0.1, backoff=(0.01, 0.01)))
@@ -181,32 +165,6 @@ async def test_a_result_counts_after_the_patience_until_the_task_passes_on(atomi
     async with second:
         await sleep(0.3)
     assert await jobs.counts() == EMPTY
-
-
-async def test_a_worker_goes_on_after_its_session_has_expired(
-    atomix: Client, relay: Relay, path: str
-) -> None:
-    jobs = atomix.task_queue(path, int)
-    await jobs.submit(1)
-    runs = []
-
-    async def handle(attempt: Attempt[int]) -> None:
-        runs.append(attempt.number)
-        if attempt.number == 1:
-            relay.cut()
-        else:
-            worker.stop()
-
-    async def heal() -> None:
-        await until(lambda: runs)
-        while (await jobs.counts()).in_hand:
-            await sleep(0.2)
-        relay.heal()
-
-    async with Client(relay.url, session_timeout=SHORT) as far:
-        worker = far.task_queue(path, int).worker(handle, concurrency=2)
-        await together(worker.run, heal)
-    assert runs == [1, 2] and await jobs.counts() == EMPTY
 
 
 async def test_a_task_returns_after_the_grace_without_using_an_attempt(atomix: Client, path: str) -> None:

@@ -32,6 +32,9 @@ class Relay(Proxy):
         """The name of a request header that the relay doesn't forward."""
         self.held_prefix: bytes | None = None
         """Holds back the requests that start with these bytes, until it is reset."""
+        self.held_response: bytes | None = None
+        """Holds back the responses to the requests that start with these bytes, until it is reset."""
+        self.is_holding_response = False
         self.is_single_fence = False
         """Whether to imitate a 0.2.0 gateway, which accepts one fence, and none on tasks or messages."""
         self.on_lost_answer: Callable[[], object] = lambda: None
@@ -98,6 +101,9 @@ class Relay(Proxy):
         ]
         exchange.headers = [(name, it) for name, it in exchange.headers if name != self.dropped_header]
         response, server = await exchange.forward()
+        while self.held_response and request.startswith(self.held_response):
+            self.is_holding_response = True
+            await asyncio.sleep(0.01)
         if self.answers_to_lose:
             self.answers_to_lose -= 1
             self.on_lost_answer()

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use atomix_protocol::load::Load;
+use atomix_resource::idempotency::{RecordUsage, record_usage};
 use atomix_resource::management::{Trouble, troubles};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -41,6 +42,7 @@ pub(super) struct Evidence {
     pub(super) sessions: Vec<SessionSummary>,
     pub(super) participants: Vec<Participant>,
     pub(super) troubles: Vec<Trouble>,
+    pub(super) record_usage: Option<RecordUsage>,
     /// Set if the cluster has an only voter that the doctor can't reach directly at its address.
     pub(super) without_only_voter: Option<only_voter::Reachable>,
     pub(super) gaps: Gaps,
@@ -187,14 +189,23 @@ impl Evidence {
     /// Queries the leader about resources and clients, and returns the ID of the session that it used.
     async fn ask_session(&mut self, atomix: &Atomix) -> Result<SessionId, Error> {
         let session = atomix.session().await?;
-        let (sizes, sessions, participants, troubles) =
-            tokio::join!(atomix.sizes("/"), atomix.sessions(), atomix.participants("/"), troubles(&session));
+        let (sizes, sessions, participants, troubles, usage) = tokio::join!(
+            atomix.sizes("/"),
+            atomix.sessions(),
+            atomix.participants("/"),
+            troubles(&session),
+            record_usage(&*session)
+        );
         self.sizes = self.gaps.or_note("sizes", sizes);
         self.sizes.sort_by_key(|size| Reverse(size.bytes));
         self.sessions = self.gaps.or_note("sessions", sessions);
         self.sessions.sort_by(|one, other| other.requests_per_second.total_cmp(&one.requests_per_second));
         self.participants = self.gaps.or_note("waits", participants);
         self.troubles = self.gaps.or_note("stopped resources, dead tasks", troubles.map_err(Error::from));
+        match usage {
+            Ok(usage) => self.record_usage = usage,
+            Err(error) => self.gaps.note("idempotency records", Error::from(error).into()),
+        }
         Ok(session.id())
     }
 }

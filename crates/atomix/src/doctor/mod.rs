@@ -24,6 +24,7 @@ mod disks;
 mod elections;
 mod evidence;
 mod gaps;
+mod idempotency;
 mod members;
 mod memory;
 mod only_voter;
@@ -219,6 +220,7 @@ impl Doctor {
         findings.extend(backups::waiting_period(&evidence));
         copies::examine(&evidence, &mut findings);
         resources::examine(&evidence, &self.thresholds, &mut findings);
+        findings.extend(idempotency::examine(&evidence));
         shards::examine(&mut evidence, &mut findings);
         clients::examine(&evidence, &self.thresholds, &mut findings);
         findings.extend(evidence.gaps.findings());

@@ -179,6 +179,8 @@ pub enum Subject {
     IdleShards,
     /// The cluster was just restored or copied, so it doesn't grant locks, permits, leadership or tasks yet.
     WaitingPeriod,
+    /// A client's HTTP writes have used 80% of its space for idempotency records.
+    IdempotencyRecords,
 }
 
 impl fmt::Display for Subject {
@@ -212,6 +214,7 @@ impl fmt::Display for Subject {
             Subject::OldBackup => "old-backup",
             Subject::IdleShards => "idle-shards",
             Subject::WaitingPeriod => "waiting-period",
+            Subject::IdempotencyRecords => "idempotency-records",
         })
     }
 }

@@ -7,7 +7,7 @@ use super::words::{argument, count};
 use super::{Finding, Severity, Subject, Thresholds};
 
 /// The percentage of a quota at which the doctor starts to report its usage.
-const NEAR_QUOTA: u64 = 80;
+pub(super) const NEAR_QUOTA: u64 = 80;
 /// A quota below this many bytes is reported even if the state is empty, because it may reject the very first
 /// write.
 const TINY_QUOTA: u64 = 16 << 10;

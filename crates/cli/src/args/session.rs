@@ -37,8 +37,10 @@ Columns:
 The list doesn't include this command's own session.
 
 A gateway opens the sessions of HTTP and etcd clients, so their address is that of a server.
-Sessions with the label `HTTP` or `etcd gateway` are shared among requests, so don't use those
-labels yourself. `HTTP from ADDRESS` marks a session that an HTTP client opened explicitly.")]
+`HTTP from ADDRESS` marks a session that an HTTP client opened explicitly. The labels `HTTP gateway`,
+`HTTP dashboard` and `etcd gateway` mark a gateway's own sessions, so don't use them yourself. If a
+busy HTTP client says which process it is, as Python clients do, its requests count toward its own
+session. If it has none, they count toward a gateway's session that reports the process.")]
     List {
         #[command(flatten)]
         look: ClusterQuery,

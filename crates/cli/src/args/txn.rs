@@ -49,6 +49,7 @@ Operations for "read":
   set contains      value
   set list
   multimap get      key
+  multimap contains key, value
   value get
   long get
   queue peek
@@ -58,10 +59,10 @@ Operations for "then":
   map put           key, value, [ttl], [keep_ttl]
   map remove        key
   map clear
-  set add           value, [ttl]
+  set add           value, [ttl], [renew]
   set remove        value
   set clear
-  multimap put      key, value, [ttl]
+  multimap put      key, value, [ttl], [renew]
   multimap remove   key, value
   multimap clear
   value set         value, [ttl], [keep_ttl]
@@ -80,7 +81,8 @@ values as strings unless you run them with --json.
 
 The `equals` conditions ignore the order of an object's fields, and treat 1.0 as 1. The "ttl" and
 "delay" fields take a duration, such as "30s". With "keep_ttl": true, an existing value keeps its
-expiration time, and "ttl" only applies to a new one.
+expiration time, and "ttl" only applies to a new one. Sets and multimaps always work that way, unless
+you pass "renew": true.
 
 A path that has no resource counts as an empty resource. The command creates it temporarily, which
 needs the `write` permission even for a read.

@@ -218,22 +218,3 @@ async fn a_worker_outlives_its_session_but_no_command_outlives_its_worker() {
     worker.signal(Signal::KILL);
     gone(&second.pid).await;
 }
-
-#[tokio::test]
-async fn a_task_that_was_in_hand_at_two_crashes_runs_alone() {
-    let (_cluster, shell) = with_tasks("a b", "--backoff none").await;
-    let work = &format!("tasks work /t --concurrency 2 {SHORT_SESSION} -- sh job");
-    for crashes in 1..=2 {
-        let mut worker = shell.start(work);
-        begun(&mut worker).await;
-        begun(&mut worker).await;
-        worker.signal(Signal::KILL);
-        let has_returned = async || listed(&shell).await.get(1)?["errors"].get(crashes - 1).map(drop);
-        until("the end of the session", WAIT, has_returned).await.expect("the tasks return");
-    }
-    let mut worker = shell.start(work);
-    let first = begun(&mut worker).await;
-    assert_eq!(shell.out("queue status /t").await, "1 ready, 1 in hand, 0 dead\n");
-    shell.write(&first.task, "");
-    assert_ne!(begun(&mut worker).await.task, first.task);
-}

@@ -16,11 +16,15 @@ use crate::support::servers::cluster_with;
 use crate::support::shell::Shell;
 
 const SUBMISSION: &str = r#"{"then":[{"op":"tasks\u0020submit","path":"/t","value":7}]}"#;
+const ELEMENTS: &str = r#"{"then":[{"op":"set add","path":"/sets","value":7,"ttl":"200000000000d"},
+    {"op":"multimap put","path":"/multimaps","key":7,"value":7}]}"#;
 
 /// Gives each resource a state, and each stream an event with a 7. A path is the noun of its routes.
-const WRITES: [(&str, &str); 14] = [
+const WRITES: [(&str, &str); 16] = [
     ("PUT /v1/maps/entry/maps?key=k&ttl_ms=18446744073709551615", "7"),
     ("PUT /v1/values/value/values?ttl_ms=18446744073709551615", "7"),
+    ("POST /v1/transactions", ELEMENTS),
+    ("POST /v1/ids/next/ids", ""),
     ("POST /v1/numbers/add/numbers", "7"),
     ("POST /v1/topics/messages/topics", "7"),
     ("POST /v1/queues/push/queues", "7"),
@@ -104,6 +108,8 @@ fn reads(description: &Value) -> Vec<String> {
         let noun = path.split('/').nth(2).expect("a noun");
         let query = match path.trim_end_matches("/{path}") {
             "/v1/maps/entry" | "/v1/maps/ttl" | "/v1/tasks/task" => "?key=k",
+            "/v1/sets/value" | "/v1/sets/ttl" => "?value=7",
+            "/v1/multimaps/entry" | "/v1/multimaps/ttl" => "?key=7&value=7",
             "/v1/rate-limiters/peek" => "?key=k&limit=9007199254740991&period_ms=1",
             "/v1/tasks/outcome" => "?id={task}",
             "/v1/tasks/list" => "?state=waiting",
@@ -148,7 +154,8 @@ async fn each_read_and_stream_of_a_restored_cluster_is_exact() {
     let kept = checked(address, "POST /v1/tasks/submit/tasks?key=k&keep_outcome=true", "", "7").await;
     let task = kept["id"].as_str().expect("a large ID is a string");
     for request in reads.iter().filter(|request| !request.contains("/events/")) {
-        checked(address, &request.replace("{session}", &holder).replace("{task}", task), "", "").await;
+        let request = request.replace("{session}", &holder).replace("{task}", task);
+        checked(address, &request, &format!("atomix-session: {session}\r\n"), "").await;
     }
     // These show the token of the task in hand.
     for line in ["holders", "tasks status /tasks", &format!("session show {holder}")] {

@@ -375,7 +375,7 @@ where
 
 /// Returns the range of table keys that holds all pairs for `key`. Each table key is a `(key, value)` tuple
 /// (L12).
-pub(super) fn pairs_of<Q: Serialize + ?Sized>(key: &Q) -> Result<Span, ResourceError> {
+pub fn pairs_of<Q: Serialize + ?Sized>(key: &Q) -> Result<Span, ResourceError> {
     let list = selecting_key(&(key,))?;
     // Without its terminator, the encoded tuple `(key,)` is a prefix of every encoded `(key, value)`. It is
     // also a prefix of a longer key whose final string continues with an escaped zero byte. In that case the

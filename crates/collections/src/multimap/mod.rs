@@ -22,7 +22,7 @@
 //! # }
 //! ```
 
-mod handle;
+pub(crate) mod handle;
 mod within;
 
 pub use self::handle::DistributedMultiMap;

@@ -1,6 +1,7 @@
 //! Reading and writing a multimap as part of a transaction.
 
 use std::borrow::Borrow;
+use std::time::Duration;
 
 use atomix_resource::{Transaction, TransactionError};
 use serde::Serialize;
@@ -94,6 +95,19 @@ where
         W: Serialize + ?Sized,
     {
         self.0.set("put", (&(key, value), &()), When::Absent, None);
+        self
+    }
+
+    /// Adds `value` to the values of `key` when the transaction commits, and makes the pair expire after
+    /// `ttl`. If the pair already exists, its TTL is reset.
+    pub fn put_for<Q, W>(&self, key: &Q, value: &W, ttl: Duration) -> &Self
+    where
+        K: Borrow<Q>,
+        V: Borrow<W>,
+        Q: Serialize + ?Sized,
+        W: Serialize + ?Sized,
+    {
+        self.0.set("put_for", (&(key, value), &()), When::Always, Some(ttl));
         self
     }
 

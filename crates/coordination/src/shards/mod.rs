@@ -110,6 +110,8 @@ pub use self::handle::shard::Shard;
 pub use self::handle::table::ShardTable;
 pub use self::layout::{Layout, ShardId};
 pub use self::op::{Departure, Inspection, MemberStatus, Presence, ShardsRefusal};
+#[doc(hidden)]
+pub use self::state::ERROR_BYTES;
 pub use self::state::Shards;
 
 /// The maximum number of shards at one path.

@@ -66,6 +66,30 @@ operations! {
     close { 14 }
 }
 
+/// The `process` of a [`Claim`] that stands for whichever process of the same session the shard is offered
+/// to. A delegated session needs this, because it claims each shard through a separate instance.
+pub const SESSION_PROCESS: Sequence = Sequence::ZERO;
+
+/// Describes a shard that a delegated session holds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HeldShard {
+    /// The shard's number or name.
+    pub shard: ShardId,
+    /// The total number of shards, or `None` if the shards are named.
+    pub count: Option<u32>,
+    /// Whether the holder was asked to release the shard.
+    pub is_recalled: bool,
+}
+
+/// Tells a delegated session what its process can claim.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Offers {
+    /// Whether the process is active, rather than a standby.
+    pub is_active: bool,
+    /// The first of the shards that are offered to the process.
+    pub shards: Vec<ShardId>,
+}
+
 /// Additional settings for a shard member, such as its stop timeout and application version. A process sends
 /// them to the servers along with its [`Join`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_resource::delegation::{
-    Action, Answer, Ask, Call, Command, Key, Name, Origin, Poll, REQUEST, Terms, send,
+    Action, Answer, Ask, Call, Command, Key, Name, Origin, Poll, REQUEST, Terms, Wakes, send,
 };
 use atomix_resource::grant::Wait;
 use atomix_resource::{Feature, Registry, Resource, Session};
@@ -120,6 +120,16 @@ fn l31_a_late_poll_does_not_get_a_grant_with_other_terms() {
     let scene = Scene::new();
     assert!(matches!(scene.act(ask(Call::of(&Share { wait: Wait::No }), 1)), Answer::Granted(..)));
     assert_eq!(scene.act(Action::Resume(name(), [0; 16], POLL)), Answer::Busy);
+}
+
+#[test]
+fn l31_a_snapshot_keeps_the_polls_that_wait_for_a_loss() {
+    let scene = Scene::new();
+    assert!(matches!(scene.act(ask(acquire(), 0)), Answer::Granted(..)));
+    let wakes = Wakes::of_listener(scene.gateway.clone(), 7);
+    assert_eq!(scene.act(Action::Listen(7)), Answer::Losses(Vec::new()));
+    assert_eq!(scene.act(Action::Close), Answer::Done);
+    ready(wakes.next());
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use atomix::resource::{Resource, ResourceHandle, delegation};
+use atomix::resource::{Resource, ResourceHandle, delegation, idempotency};
 use atomix::{Atomix, ClientState};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -26,6 +26,8 @@ pub(crate) struct Client {
     kept: Mutex<HashMap<(TypeId, String), CachedHandle>>,
     /// Whether `can_contend` has returned `true`. A cluster never disables a feature.
     is_upgraded: AtomicBool,
+    /// Whether `accepts_numbers` has returned `true`.
+    has_numbers: AtomicBool,
 }
 
 struct CachedHandle {
@@ -57,6 +59,7 @@ impl Client {
             atomix,
             kept: Mutex::default(),
             is_upgraded: AtomicBool::new(false),
+            has_numbers: AtomicBool::new(false),
         }
     }
 
@@ -77,6 +80,16 @@ impl Client {
             self.is_upgraded.fetch_or(is_on, Ordering::Relaxed);
         }
         Ok(self.is_upgraded.load(Ordering::Relaxed))
+    }
+
+    /// Returns whether the cluster accepts the numbers of writes.
+    pub(crate) async fn accepts_numbers(&self) -> Result<bool> {
+        if !self.has_numbers.load(Ordering::Relaxed) {
+            let is_on = idempotency::accepts_numbers(&*self.atomix.session().await?).await;
+            let is_on = is_on.map_err(|error| Problem::from(error).of_read())?;
+            self.has_numbers.fetch_or(is_on, Ordering::Relaxed);
+        }
+        Ok(self.has_numbers.load(Ordering::Relaxed))
     }
 
     /// Runs `call` on the resource at `path`, creating the resource if it doesn't exist.

@@ -5,7 +5,9 @@
 //! normally share one client. See `Caller::client` and `Caller::holding_client` for the exceptions.
 
 mod admission;
+mod bare;
 mod client;
+mod source;
 mod sources;
 
 use std::net::SocketAddr;
@@ -14,7 +16,7 @@ use std::time::Duration;
 
 use atomix::doctor::Doctor;
 use atomix::guests::{Guest, OnDemand, Pool, PoolError};
-use atomix::overview::Introduction;
+use atomix::overview::GATEWAY_LABEL;
 use atomix::resource::idempotency::{Keyable, KeyedRequest};
 use atomix::{AtomixBuilder, Transport};
 use axum::extract::FromRequestParts;
@@ -24,8 +26,9 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::admission::Verdict;
+pub(crate) use self::bare::Bare;
 pub(crate) use self::client::{Client, Plain};
-pub(crate) use self::sources::Source;
+pub(crate) use self::source::Source;
 use self::sources::Sources;
 use crate::Limits;
 use crate::gateway::Shared;
@@ -38,8 +41,8 @@ const ADMISSION: Duration = Duration::from_secs(2);
 /// How long an audited operation waits to connect a client that reports the request's address. After this
 /// time, the operation uses the caller's shared client instead.
 const OWN_CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The labels with which the gateway's clients appear in the session list.
-const LABEL: &str = "HTTP";
+/// The labels of the gateway's clients in the session list, other than `GATEWAY_LABEL`.
+const OPERATOR_LABEL: &str = "HTTP gateway (operator actions)";
 const DASHBOARD_LABEL: &str = "HTTP dashboard";
 /// How often idle callers and handles are cleaned up.
 const SWEEP: Duration = Duration::from_secs(1);
@@ -72,7 +75,12 @@ struct CallerState {
     client: OnDemand<Client>,
     holding_client: OnDemand<Client>,
     dashboard_client: OnDemand<Client>,
+    /// The dedicated clients that replace `client`.
     sources: Sources,
+    /// The dedicated clients that replace `holding_client`.
+    holding_sources: Sources,
+    /// The clients for audited operations.
+    operators: Sources,
     survey: OnceLock<Survey>,
 }
 
@@ -82,7 +90,7 @@ struct CallerState {
 pub(crate) struct Caller {
     pub(crate) shared: Arc<Shared>,
     pub(crate) address: Option<SocketAddr>,
-    source: Option<Source>,
+    source: Source,
     /// Whether the request says that it comes from the dashboard.
     is_dashboard: bool,
     /// Set if the request is a write with an idempotency key.
@@ -100,7 +108,7 @@ impl Caller {
         shared: Arc<Shared>,
         guest: Guest,
         address: Option<SocketAddr>,
-        source: Option<Source>,
+        source: Source,
         is_dashboard: bool,
     ) -> Result<Self> {
         shared.callers.sweeper.call_once(|| drop(tokio::spawn(sweep(Arc::downgrade(&shared)))));
@@ -108,25 +116,14 @@ impl Caller {
         let known = known.map_err(|Refusal(problem)| problem)?;
         // If no server responds, keep trusting the credentials that were accepted earlier. This is safe
         // because the servers still check each of the caller's operations.
-        if known.needs_admission(source)
+        if known.needs_admission(&source)
             && let Verdict::Rejected(problem) =
                 admission::check(&guest, &known.transport, shared.reception.servers()).await
         {
             shared.callers.pool.remove(&guest);
             return Err(problem);
         }
-        let caller = Caller { shared, address, source, is_dashboard, keyed: None, full_share: None, known };
-        if let Some(source) = source
-            && !is_dashboard
-            && caller.known.sources.count(source)
-            && let Some(place) = caller.known.sources.reserve(source)
-        {
-            // Connect a dedicated client for this busy address in the background. Requests use the shared
-            // client in the meantime, or if connecting fails.
-            let caller = caller.clone();
-            tokio::spawn(async move { caller.connected(&place, Some(source), LABEL).await.is_ok() });
-        }
-        Ok(caller)
+        Ok(Caller { shared, address, source, is_dashboard, keyed: None, full_share: None, known })
     }
 
     /// Fails if the server has no capacity for this request to wait.
@@ -160,7 +157,7 @@ impl Caller {
     /// caller's session if one is connected, because opening another session would write to the log.
     pub(crate) fn doctor(&self) -> Result<Doctor> {
         let doctor = self.shared.reception.doctor(&self.known.guest)?;
-        let own = self.source.and_then(|source| self.known.sources.present(source));
+        let own = self.known.sources.present(&self.source);
         let shared = if self.is_dashboard { &self.known.dashboard_client } else { &self.known.client };
         Ok(match own.or_else(|| shared.present()).filter(|client| client.is_connected()) {
             Some(client) => doctor.sharing(client.atomix.clone()),
@@ -169,25 +166,53 @@ impl Caller {
     }
 
     /// Returns the client to use for this request, opening a new session if necessary. This is the caller's
-    /// shared client unless the request's source address has a dedicated one.
+    /// shared client unless the request's process or address has a dedicated one.
     ///
     /// The dashboard has a separate client, so that operators can tell its session from those of applications.
     pub(crate) async fn client(&self) -> Result<Arc<Client>> {
         if self.is_dashboard {
-            return self.connected(&self.known.dashboard_client, None, DASHBOARD_LABEL).await;
+            return self.connected(&self.known.dashboard_client, &Source::default(), DASHBOARD_LABEL).await;
         }
-        match self.source.and_then(|source| self.known.sources.present(source)) {
+        let sources = &self.known.sources;
+        if self.source.is_process() {
+            self.count(sources, &self.source);
+        }
+        if !(self.source.is_process() && sources.has_slot(&self.source))
+            && let Some(address) = self.source.address()
+        {
+            self.count(sources, &address);
+        }
+        match sources.present(&self.source) {
             Some(own) => Ok(own),
-            None => self.connected(&self.known.client, None, LABEL).await,
+            None => self.connected(&self.known.client, &Source::default(), GATEWAY_LABEL).await,
         }
     }
 
-    /// Returns a client for an operation that appears in the audit log. If possible, the client reports the
-    /// request's source address, so that the log shows where the operation came from.
+    /// Returns whether the cluster accepts the numbers of writes. This prefers an existing client, because
+    /// [`Caller::client`] would count the request twice.
+    pub(crate) async fn accepts_numbers(&self) -> Result<bool> {
+        match self.known.sources.present(&self.source).or_else(|| self.known.client.present()) {
+            Some(client) => client.accepts_numbers().await,
+            None => self.client().await?.accepts_numbers().await,
+        }
+    }
+
+    /// Counts a request, and connects a dedicated client in the background if `source` has become busy.
+    /// Requests use the shared client in the meantime, or if connecting fails.
+    fn count(&self, sources: &Sources, source: &Source) {
+        if let Some(place) = sources.count(source).filter(|place| place.present().is_none()) {
+            let (caller, source) = (self.clone(), source.clone());
+            tokio::spawn(async move { caller.connected(&place, &source, GATEWAY_LABEL).await.is_ok() });
+        }
+    }
+
+    /// Returns a client for an operation that appears in the audit log. If possible, the client carries no
+    /// other requests and reports the request's source address, so that the log shows where the operation
+    /// came from, and an operator can end any session of an application.
     pub(crate) async fn audited_client(&self) -> Result<Arc<Client>> {
-        let Some(source) = self.source else { return self.client().await };
-        let place = self.known.sources.reserve(source).unwrap_or_else(sources::new_client);
-        match timeout(OWN_CLIENT_TIMEOUT, self.connected(&place, Some(source), LABEL)).await {
+        let source = self.source.address().unwrap_or_default();
+        let place = self.known.operators.reserve(&source).unwrap_or_else(sources::new_client);
+        match timeout(OWN_CLIENT_TIMEOUT, self.connected(&place, &source, OPERATOR_LABEL)).await {
             Ok(Ok(own)) => Ok(own),
             // Fall back to the shared client, because an operator must be able to act even if the cluster
             // accepts no more connections or sessions.
@@ -196,24 +221,24 @@ impl Caller {
     }
 
     /// Returns the client for requests in delegated sessions. It is separate from the shared client so that
-    /// the caller's other requests can't delay a renewal.
+    /// the caller's other requests can't delay a renewal. A busy process gets a dedicated one.
     pub(crate) async fn holding_client(&self) -> Result<Arc<Client>> {
-        self.connected(&self.known.holding_client, None, LABEL).await
+        if self.source.is_process() {
+            self.count(&self.known.holding_sources, &self.source);
+        }
+        match self.known.holding_sources.present(&self.source).filter(|own| own.is_connected()) {
+            Some(own) => Ok(own),
+            None => self.connected(&self.known.holding_client, &Source::default(), GATEWAY_LABEL).await,
+        }
     }
 
-    async fn connected(
-        &self,
-        place: &OnDemand<Client>,
-        source: Option<Source>,
-        label: &str,
-    ) -> Result<Arc<Client>> {
+    async fn connected(&self, place: &OnDemand<Client>, source: &Source, label: &str) -> Result<Arc<Client>> {
         if let Some(client) = place.present() {
             return Ok(client);
         }
         let connect = async {
-            let mut reported = Introduction::default();
-            reported.host = source.map(Source::describe).unwrap_or_default();
-            let builder = self.builder()?.on_behalf_of(&reported).label(label);
+            let reported = source.introduction(label);
+            let builder = self.builder()?.on_behalf_of(&reported).label(reported.label.as_str());
             let atomix = builder.connect(self.shared.reception.servers()).await;
             let atomix = atomix.map_err(|error| Problem::from(error).of_read())?;
             if let Some(cluster) = atomix.session().await.ok().and_then(|session| session.cluster()) {
@@ -314,20 +339,26 @@ impl CallerState {
             holding_client: OnDemand::new(Client::has_ended),
             dashboard_client: OnDemand::new(Client::has_ended),
             sources: Sources::default(),
+            holding_sources: Sources::default(),
+            operators: Sources::default(),
             survey: OnceLock::new(),
         })
     }
 
     /// Returns `true` if this request must check the caller's credentials again. Concurrent requests proceed
     /// without waiting for that check.
-    fn needs_admission(&self, source: Option<Source>) -> bool {
+    fn needs_admission(&self, source: &Source) -> bool {
         // The cluster disconnects a client that loses its last permission. If one of the caller's clients is
         // still connected, the caller must therefore still have access.
         let shared = [&self.client, &self.holding_client, &self.dashboard_client]
             .into_iter()
             .filter_map(OnDemand::present);
         let is_connected = shared
-            .chain(source.and_then(|source| self.sources.present(source)))
+            .chain(
+                [&self.sources, &self.holding_sources, &self.operators]
+                    .into_iter()
+                    .filter_map(|own| own.present(source)),
+            )
             .any(|client| client.is_connected());
         let mut admitted = self.admitted.lock();
         let is_due = !is_connected && admitted.elapsed() >= ADMISSION;
@@ -344,7 +375,7 @@ async fn sweep(gateway: Weak<Shared>) {
         sleep(SWEEP).await;
         let Some(shared) = gateway.upgrade() else { return };
         for known in shared.callers.pool.sweep() {
-            let own = known.sources.sweep();
+            let own = [&known.sources, &known.holding_sources, &known.operators].map(Sources::sweep).concat();
             let places = own.iter().map(|place| &**place).chain([&known.client, &known.dashboard_client]);
             places.filter_map(OnDemand::present).for_each(|client| client.close_idle());
         }

@@ -1,50 +1,29 @@
-//! Tracks the addresses that one caller's requests come from.
+//! Gives the busy senders of one caller's requests their own clients.
 //!
-//! Requests normally use the caller's shared client, whose session shows the gateway's address. An address
-//! gets a dedicated client if it is busy or performs an audited operation. That client reports the address,
-//! so operators can see it in the session list and the audit log.
+//! Requests normally use a shared client, whose session shows the gateway's address. A *dedicated* client
+//! reports the process or address that it acts for, so that operators can see it in the session list and the
+//! audit log.
 
 use std::collections::HashMap;
-use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use atomix::guests::OnDemand;
-use axum::http::HeaderMap;
 use parking_lot::Mutex;
 
-use super::Client;
+use super::{Client, Source};
 
 /// An address that sends this many requests between two cleanup sweeps counts as busy, and can get a
 /// dedicated client.
-const BUSY: u32 = 50;
-/// The maximum number of dedicated clients per caller.
+const BUSY_ADDRESS: u32 = 50;
+/// The same threshold for a process. It is lower, because many processes can share an address.
+const BUSY_PROCESS: u32 = 10;
+/// The maximum number of dedicated clients in one `Sources`.
 const OWN_CLIENTS: usize = 8;
-/// The maximum number of addresses per caller whose requests are counted between two sweeps.
-const MAX_COUNTED_ADDRESSES: usize = 4_096;
-/// An address's dedicated client is dropped after this many cleanup sweeps in which the address was neither
-/// busy nor performed an audited operation.
+/// The maximum number of sources whose requests are counted between two sweeps.
+const MAX_COUNTED_SOURCES: usize = 4_096;
+/// A dedicated client is dropped after this many cleanup sweeps in which its source was neither busy nor
+/// performed an audited operation.
 const QUIET_SWEEPS: u32 = 30;
-
-/// Where a request came from. The address from `X-Forwarded-For` isn't verified.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Source {
-    peer: IpAddr,
-    forwarded_for: Option<IpAddr>,
-}
-
-impl Source {
-    pub(crate) fn of(peer: SocketAddr, headers: &HeaderMap) -> Self {
-        // Use the last address, which is the one that the nearest proxy added.
-        let header = headers.get_all("x-forwarded-for").iter().next_back();
-        let last = header.and_then(|list| list.to_str().ok()?.rsplit(',').next()?.trim().parse().ok());
-        Source { peer: peer.ip().to_canonical(), forwarded_for: last }
-    }
-
-    pub(super) fn describe(self) -> String {
-        let Source { peer, forwarded_for } = self;
-        forwarded_for.map_or_else(|| peer.to_string(), |origin| format!("{origin} via {peer}"))
-    }
-}
 
 pub(super) type OwnClient = Arc<OnDemand<Client>>;
 
@@ -53,52 +32,95 @@ pub(super) struct Sources(Mutex<Tables>);
 
 #[derive(Default)]
 struct Tables {
-    /// The number of requests from each address since the last sweep.
+    /// The number of requests from each source since the last sweep.
     requests: HashMap<Source, u32>,
-    /// Each address's dedicated client, and the number of cleanup sweeps since `reserve` was last called for
-    /// that address.
-    clients: HashMap<Source, (OwnClient, u32)>,
+    slots: HashMap<Source, Slot>,
+}
+
+/// The place for one source's dedicated client.
+struct Slot {
+    client: OwnClient,
+    /// The number of cleanup sweeps since `reserve` was last called for the source.
+    quiet_sweeps: u32,
+    /// The number of requests from the source between the last two sweeps.
+    earlier_requests: u32,
+}
+
+impl Tables {
+    fn reserve(&mut self, source: &Source) -> Option<OwnClient> {
+        if self.slots.len() >= OWN_CLIENTS && !self.slots.contains_key(source) {
+            return None;
+        }
+        let new = || Slot { client: new_client(), quiet_sweeps: 0, earlier_requests: 0 };
+        let slot = self.slots.entry(source.clone()).or_insert_with(new);
+        slot.quiet_sweeps = 0;
+        Some(slot.client.clone())
+    }
+
+    /// If all slots are taken, frees that of the least busy source for one that has sent `requests`. The
+    /// newcomer must be more than twice as busy, so that similar sources don't keep replacing each other.
+    fn make_room(&mut self, requests: u32) {
+        let load = |source, slot: &Slot| slot.earlier_requests.max(*self.requests.get(source).unwrap_or(&0));
+        let loads = self.slots.iter().map(|(source, slot)| (load(source, slot), source));
+        if self.slots.len() >= OWN_CLIENTS
+            && let Some((load, source)) = loads.min_by_key(|(load, _)| *load)
+            && load.saturating_mul(2) < requests
+        {
+            self.slots.remove(&source.clone());
+        }
+    }
 }
 
 impl Sources {
-    /// Counts a request from `source`. Returns `true` if this request brings the address's count since the
-    /// last cleanup sweep to exactly `BUSY`.
-    pub(super) fn count(&self, source: Source) -> bool {
-        let requests = &mut self.0.lock().requests;
-        if requests.len() >= MAX_COUNTED_ADDRESSES && !requests.contains_key(&source) {
-            return false;
-        }
-        let count = requests.entry(source).or_default();
-        *count += 1;
-        *count == BUSY
-    }
-
-    /// Returns the dedicated client of an address, if it has one whose session hasn't ended.
-    pub(super) fn present(&self, source: Source) -> Option<Arc<Client>> {
-        self.0.lock().clients.get(&source)?.0.present()
-    }
-
-    /// Returns the slot for an address's dedicated client, or `None` if other addresses use all the slots.
-    pub(super) fn reserve(&self, source: Source) -> Option<OwnClient> {
-        let clients = &mut self.0.lock().clients;
-        if clients.len() >= OWN_CLIENTS && !clients.contains_key(&source) {
+    /// Counts a request from `source`. If that makes the source busy, returns the slot in which its dedicated
+    /// client should be connected.
+    pub(super) fn count(&self, source: &Source) -> Option<OwnClient> {
+        let tables = &mut *self.0.lock();
+        if tables.requests.len() >= MAX_COUNTED_SOURCES && !tables.requests.contains_key(source) {
             return None;
         }
-        let (client, quiet) = clients.entry(source).or_insert_with(|| (new_client(), 0));
-        *quiet = 0;
-        Some(client.clone())
+        let count = tables.requests.entry(source.clone()).or_default();
+        *count += 1;
+        let (count, busy) = (*count, if source.is_process() { BUSY_PROCESS } else { BUSY_ADDRESS });
+        if !count.is_multiple_of(busy) {
+            return None;
+        }
+        if !tables.slots.contains_key(source) {
+            tables.make_room(count);
+        } else if count > busy {
+            // If connecting fails, don't try again until after the next sweep.
+            return None;
+        }
+        tables.reserve(source)
+    }
+
+    pub(super) fn has_slot(&self, source: &Source) -> bool {
+        self.0.lock().slots.contains_key(source)
+    }
+
+    /// Returns the dedicated client of a source, or else that of its address, if its session hasn't ended.
+    pub(super) fn present(&self, source: &Source) -> Option<Arc<Client>> {
+        let slots = &self.0.lock().slots;
+        let present = |source: &Source| slots.get(source)?.client.present();
+        present(source).or_else(|| present(&source.address()?))
+    }
+
+    /// Returns the slot for a source's dedicated client, or `None` if other sources use all the slots.
+    pub(super) fn reserve(&self, source: &Source) -> Option<OwnClient> {
+        self.0.lock().reserve(source)
     }
 
     /// Resets the request counts, drops the clients that are no longer needed, and returns the remaining
     /// ones.
     pub(super) fn sweep(&self) -> Vec<OwnClient> {
-        let Tables { requests, clients } = &mut *self.0.lock();
-        requests.clear();
-        clients.retain(|_, (_, quiet)| {
-            *quiet += 1;
-            *quiet <= QUIET_SWEEPS
+        let Tables { requests, slots } = &mut *self.0.lock();
+        slots.retain(|source, slot| {
+            slot.earlier_requests = requests.get(source).copied().unwrap_or(0);
+            slot.quiet_sweeps += 1;
+            slot.quiet_sweeps <= QUIET_SWEEPS
         });
-        clients.values().map(|(client, _)| client.clone()).collect()
+        requests.clear();
+        slots.values().map(|slot| slot.client.clone()).collect()
     }
 }
 

@@ -1,9 +1,11 @@
-//! Routes for maps, values, numbers, topics and transactions, none of which require the caller to open a
-//! session.
+//! Routes for maps, sets, multimaps, values, numbers, IDs, topics and transactions, none of which require the
+//! caller to open a session.
 
+mod ids;
 mod keep_types;
 mod maps;
 mod numbers;
+pub(crate) mod shards;
 mod topics;
 mod transactions;
 mod values;
@@ -27,8 +29,10 @@ pub(crate) fn routes() -> Routes {
     maps::routes()
         .merge(values::routes())
         .merge(numbers::routes())
+        .merge(ids::routes())
         .merge(topics::routes())
         .merge(transactions::routes())
+        .merge(shards::routes())
 }
 
 /// How up to date a read must be. A `sequential` read is cheaper and may be stale, but it always reflects the

@@ -9,7 +9,9 @@ use atomix::queue::Failure;
 use atomix::queue::op::Retry;
 use atomix::resource::encoding::Any;
 use atomix::resource::limits::CLOCK_DRIFT;
+use atomix::shards::op::JoinWith;
 use serde::Serialize;
+use serde_json::Value;
 use utoipa::ToSchema;
 
 use crate::json::TaskNumber;
@@ -38,6 +40,9 @@ pub(super) enum Wanted {
     Task {
         key: String,
     },
+    ShardMember {
+        join: JoinWith,
+    },
 }
 
 impl Wanted {
@@ -49,6 +54,7 @@ impl Wanted {
             Wanted::Membership { .. } => Kind::Membership,
             Wanted::Item { .. } => Kind::Item,
             Wanted::Task { .. } => Kind::Task,
+            Wanted::ShardMember { .. } => Kind::ShardMember,
         }
     }
 
@@ -67,13 +73,14 @@ pub(super) enum Ending {
 
 impl Ending {
     /// The name of each `Ending` variant, indexed by the result of `code`.
-    pub(super) const NAMES: [&str; 3] = ["released", "done", "failed"];
+    pub(super) const NAMES: [&str; 4] = ["released", "done", "failed", "postponed"];
 
     /// Returns the number that represents this variant in a delegated session's stored state.
     pub(super) fn code(&self) -> u8 {
         match self {
             Ending::Release => 0,
             Ending::Done => atomix::resource::delegation::DONE,
+            Ending::Fail(_, Retry::Postponed(_)) => 3,
             Ending::Fail(..) => 2,
         }
     }
@@ -91,11 +98,21 @@ pub(super) enum Kind {
     Membership,
     Item,
     Task,
+    ShardMember,
+    Shard,
 }
 
 impl Kind {
-    pub(super) const ALL: [Kind; 6] =
-        [Kind::Lock, Kind::Permits, Kind::Leadership, Kind::Membership, Kind::Item, Kind::Task];
+    pub(super) const ALL: [Kind; 8] = [
+        Kind::Lock,
+        Kind::Permits,
+        Kind::Leadership,
+        Kind::Membership,
+        Kind::Item,
+        Kind::Task,
+        Kind::ShardMember,
+        Kind::Shard,
+    ];
 
     pub(super) fn is_taken(self) -> bool {
         matches!(self, Kind::Item | Kind::Task)
@@ -112,7 +129,7 @@ pub(super) enum Cause {
     Withdrawn,
 }
 
-/// Something that a session holds: a lock, permits, leadership, group membership, a queue item or a task.
+/// Something that a session holds: a lock, permits, leadership, a membership, an item, a task or a shard.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Grant {
     /// Identifies the grant within its session. Each `PUT` returns a new number, and you must use the latest
@@ -123,7 +140,8 @@ pub(super) struct Grant {
     /// How long you are guaranteed to remain the holder, in milliseconds. Measure this from just before you
     /// sent the request.
     pub(super) valid_for_ms: u64,
-    /// The fencing token of an exclusive lock, a leadership or a task. Each new holder gets a higher one.
+    /// The fencing token of an exclusive lock, a leadership, a task or a shard. Each new holder gets a higher
+    /// one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) token: Option<TaskNumber>,
     /// `token`, always as a string.
@@ -135,6 +153,15 @@ pub(super) struct Grant {
     /// The ID of the group member.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) member: Option<String>,
+    /// The number or name of the shard.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) shard: Option<Value>,
+    /// The total number of shards, unless they are named.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) shard_count: Option<u32>,
+    /// Whether the shard has to move. You still own it, so save your progress, and then release it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) is_stopping: Option<bool>,
     /// The ID of the task, which is the same for every attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) task: Option<TaskNumber>,
@@ -156,11 +183,6 @@ pub(super) struct Grant {
     /// Whether this is the last attempt. If the last attempt fails, the task becomes dead.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) is_last_attempt: Option<bool>,
-    /// Whether the task may be crashing its workers, because their sessions expired during its last two
-    /// attempts. If so, take no other task until it has finished or 30 seconds have passed. Only present in
-    /// the response to `take`, and only if the server could find out in time.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) is_suspect: Option<bool>,
     /// How long the task had been due when this attempt began, in milliseconds. Only present if you took the
     /// task with `Prefer: timing`, and the time is known.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -185,6 +207,9 @@ impl Grant {
             token_text: fence.map(|fence| fence.token.0.to_string()),
             fence: fence.map(|fence| fence.to_string()),
             member: None,
+            shard: None,
+            shard_count: None,
+            is_stopping: None,
             task: None,
             task_text: None,
             key: None,
@@ -192,7 +217,6 @@ impl Grant {
             headers: None,
             attempt: None,
             is_last_attempt: None,
-            is_suspect: None,
             waited_ms: None,
             idempotency_key: None,
             data: None,
@@ -209,7 +233,7 @@ pub(super) struct Renewal {
     /// Everything that the session holds. A grant that isn't listed here wasn't renewed.
     pub(super) grants: Vec<Grant>,
     /// Grants that were lost recently. Stop using each one and release it, so that the next holder doesn't
-    /// have to wait.
+    /// have to wait. An aborted task holds up its group and its key until you do.
     pub(super) lost: Vec<LostGrant>,
 }
 
@@ -220,6 +244,9 @@ pub(super) struct LostGrant {
     pub(super) kind: Kind,
     pub(super) path: String,
     pub(super) cause: Cause,
+    /// The `Idempotency-Key` of the request that took an item or a task.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) idempotency_key: Option<String>,
 }
 
 /// Shortens `time` to allow for clock drift. Even on the slowest allowed clock, the shortened time runs out

@@ -1,7 +1,7 @@
 //! Sessions for HTTP callers, and the locks, tasks and other things that they hold.
 //!
 //! - A *grant* is something that a session holds: a lock, permits, a leadership, a group membership, a queue
-//!   item or a task.
+//!   item, a task, a shard or the membership that owns it.
 //! - A response *promises* a grant for `valid_for_ms`. Until then, no other client can get the grant unless
 //!   the caller releases it.
 //! - A *take* is a request for an item or task. It has an idempotency key, so that it can be retried.
@@ -11,7 +11,7 @@
 //! |---|---|
 //! | `delegated` | Sessions that the cluster stores |
 //! | `opening`, `account`, `session_header` | Opening, limiting and identifying sessions |
-//! | `grant`, `keys`, `refusals`, `rejection` | Request, response and error types |
+//! | `grant`, `keys`, `refusals`, `rejection`, `survivals` | Request, response and error types |
 //! | All others | Routes |
 
 mod account;
@@ -21,12 +21,15 @@ mod grant;
 mod groups;
 mod keys;
 mod locks;
+mod losses;
 mod opening;
 mod refusals;
 mod rejection;
 mod semaphores;
 mod session_header;
 mod sessions;
+mod shards;
+mod survivals;
 mod takes;
 
 use std::sync::Arc;
@@ -43,6 +46,7 @@ use self::grant::{Ending, Grant, Kind, Wanted};
 use self::keys::ContenderKey;
 pub(crate) use self::opening::Sessions;
 use self::rejection::Rejection;
+pub(crate) use self::semaphores::recorded_routes;
 use crate::gateway::{Routes, Shared};
 use crate::json::milliseconds;
 use crate::problem::{Code, Problem, Result};
@@ -56,7 +60,7 @@ const WAIT_FACTOR: u32 = 4;
 
 pub(crate) fn routes() -> Routes {
     let exclusive = locks::routes().merge(semaphores::routes()).merge(elections::routes());
-    sessions::routes().merge(exclusive).merge(groups::routes()).merge(takes::routes())
+    sessions::routes().merge(exclusive).merge(groups::routes()).merge(takes::routes()).merge(shards::routes())
 }
 
 #[derive(Deserialize, IntoParams)]

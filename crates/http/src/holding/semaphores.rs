@@ -2,10 +2,12 @@
 
 use std::num::NonZeroU32;
 
-use atomix::DistributedSemaphore;
+use atomix::coordination::semaphore::Semaphore;
+use atomix::coordination::semaphore::op::{Inspect, SetPermits};
+use atomix::{Consistency, DistributedSemaphore, Sharing};
 use axum::http::StatusCode;
-use serde::Deserialize;
-use utoipa::IntoParams;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
 use super::delegated::SessionRequest;
@@ -15,14 +17,35 @@ use super::locks::Contention;
 use super::rejection::Rejection;
 use super::session_header::SessionHeader;
 use super::{Release, contend, release};
-use crate::callers::Caller;
+use crate::callers::{Bare, Caller};
 use crate::gateway::Routes;
-use crate::problem::Result;
+use crate::problem::{Code, Problem, Result};
 use crate::request::json::Json;
 use crate::request::{At, NoParams, Params};
 
 pub(super) fn routes() -> Routes {
     Routes::new().routes(routes!(get_semaphore, acquire_permits, release_permits))
+}
+
+/// Returns the routes that need no session, and use ordinary idempotency records.
+pub(crate) fn recorded_routes() -> Routes {
+    Routes::new().routes(routes!(get_permits, set_permits))
+}
+
+/// How many permits a semaphore has.
+#[derive(Serialize, ToSchema)]
+struct PermitCounts {
+    /// The total number of permits.
+    permits: u32,
+    /// The number of permits that are free.
+    available: u32,
+}
+
+/// The result of resizing a semaphore.
+#[derive(Serialize, ToSchema)]
+struct Resized {
+    /// The previous total. It equals the new one if the semaphore didn't exist.
+    previous: u32,
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -81,4 +104,42 @@ async fn get_semaphore(caller: Caller, At(path): At, _: NoParams) -> Result<Json
     let look =
         |_: DistributedSemaphore| async { Ok(Contention::of(&client.atomix.participants_at(&path).await?)) };
     Ok(Json(client.find(&path, look).await?.unwrap_or_default()))
+}
+
+/// Returns the total and the available number of permits.
+#[utoipa::path(get, path = "/v1/semaphores/permits/{*path}", tag = "semaphores", params(At), responses(
+    (status = 200, description = "The numbers", body = PermitCounts),
+    (status = 404, description = "No client is using the semaphore, and its total was never set"),
+))]
+async fn get_permits(caller: Caller, At(path): At, _: NoParams) -> Result<Json<PermitCounts>> {
+    let inspect = |Bare(semaphore): Bare<Semaphore>| async move {
+        let (_, found) = semaphore.query(&Inspect {}, Consistency::Linearizable).await?;
+        Ok(PermitCounts { permits: found.permits, available: found.available })
+    };
+    let absent = || Problem::new(Code::NotFound, format!("there is no semaphore at {path}"));
+    caller.find(&path, inspect).await?.map(Json).ok_or_else(absent)
+}
+
+/// Sets the total number of permits, creating the semaphore if it doesn't exist.
+///
+/// Current holders keep their permits. A request for more than the new total is rejected, even if it is
+/// already waiting. From now on, the cluster keeps the semaphore until you delete it, and ignores the `permits`
+/// parameter of requests to acquire it.
+#[utoipa::path(put, path = "/v1/semaphores/permits/{*path}", tag = "semaphores", params(At),
+    request_body(content = u32, content_type = "application/json"),
+    responses((status = 200, description = "The total was set", body = Resized)))]
+async fn set_permits(
+    caller: Caller,
+    At(path): At,
+    _: NoParams,
+    Json(permits): Json<u32>,
+) -> Result<Json<Resized>> {
+    let client = caller.client().await?;
+    // Don't cache the handle. If the write fails, it would keep a new semaphore alive with this total.
+    let opened = client.atomix.open::<Bare<Semaphore>>(&path, &Some(permits), Sharing::Shared).await;
+    let opened = opened.map_err(|error| client.explain(&path, Problem::from(error).of_read()))?;
+    let Bare(semaphore) = caller.with_key(opened);
+    let set = semaphore.command(&SetPermits { permits }).await;
+    let (_, previous) = set.map_err(|error| client.explain(&path, error.into()))?;
+    Ok(Json(Resized { previous }))
 }

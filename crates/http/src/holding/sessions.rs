@@ -23,7 +23,8 @@ const DEFAULT_TTL: Duration = Duration::from_secs(10);
 const LABEL_CHARACTERS: usize = 128;
 
 pub(super) fn routes() -> Routes {
-    Routes::new().routes(routes!(open_session)).routes(routes!(renew_session, close_session))
+    let own = Routes::new().routes(routes!(open_session)).routes(routes!(renew_session, close_session));
+    own.merge(super::losses::routes())
 }
 
 /// The settings of a new session.
@@ -101,8 +102,8 @@ async fn open_session(
 /// Renews the session and its grants.
 ///
 /// Works even at the quota, but waits behind slow commands like any write. A session doesn't expire while one
-/// of its requests is waiting. If `grants` has an item that you don't know about, a response was lost, and
-/// you should release that item.
+/// of its requests is waiting. If `grants` or `lost` has an item that you don't know about, a response was
+/// lost, and you should release that item.
 #[utoipa::path(put, path = "/v1/sessions/current", tag = "sessions", params(SessionHeader), responses(
     (status = 200, description = "The session's grants and how long they remain valid", body = Renewal),
     (status = 410, description = "The session has ended"),

@@ -18,7 +18,9 @@ use super::grant::{Ending, Grant, Kind, Wanted};
 use super::keys::TakeKey;
 use super::rejection::Rejection;
 use super::session_header::SessionHeader;
+use super::survivals::{Survivals, SurvivedHeader};
 use super::{Options, Wait};
+use crate::callers::Caller;
 use crate::gateway::Routes;
 use crate::problem::{Problem, Result};
 use crate::request::json::Json;
@@ -29,7 +31,7 @@ pub(super) fn routes() -> Routes {
         Routes::new().routes(routes!(take_item)).routes(routes!(finish_item)).routes(routes!(fail_item));
     let tasks =
         Routes::new().routes(routes!(take_task)).routes(routes!(finish_task)).routes(routes!(fail_task));
-    let tasks = tasks.routes(routes!(stop_taking_tasks));
+    let tasks = tasks.routes(routes!(postpone_task)).routes(routes!(stop_taking_tasks));
     items.merge(tasks.routes(routes!(release_task)).routes(routes!(extend_task)))
 }
 
@@ -49,6 +51,24 @@ struct Extend {
     grant: u64,
     /// Keeps the task's visibility timeout (`patience_ms`) from expiring for this many milliseconds from now.
     by_ms: u64,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct Postpone {
+    /// The `grant` number that you received with the task.
+    grant: u64,
+    /// How long the task waits before it runs again, in milliseconds.
+    delay_ms: u64,
+}
+
+/// Why a task was postponed.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct TaskPostponement {
+    /// A message that the queue records among the task's errors.
+    reason: Option<String>,
 }
 
 /// Why a task failed, and whether to retry it.
@@ -96,9 +116,6 @@ async fn take(
 ) -> Result<Response, Rejection> {
     let taken = request.acquire(path, &wanted, None, wait.wait_ms).await.map_err(Rejection::of_request)?;
     let Some(mut grant) = taken else { return Ok(StatusCode::NO_CONTENT.into_response()) };
-    if let (Some(task), Some(attempt)) = (grant.task, grant.attempt) {
-        grant.is_suspect = request.is_suspect(path, Index(task.0), attempt).await;
-    }
     if wants_timing && let Some(token) = &grant.token {
         grant.waited_ms = request.waited_ms(path, Index(token.0)).await;
     }
@@ -165,8 +182,11 @@ async fn fail_item(
 ///
 /// Renewing the session doesn't extend the task's visibility timeout or time limit. If the session expires,
 /// the attempt counts as failed, but closing the session doesn't use up an attempt.
+///
+/// If the sessions of a task's last two attempts expired, the task is suspected of crashing its workers. A
+/// session that receives such a task gets no other one until that attempt has ended, or for at most 30 seconds.
 #[utoipa::path(post, path = "/v1/tasks/take/{*path}", tag = "tasks",
-    params(At, Wait, SessionHeader, TakeKey, Preferences), responses(
+    params(At, Wait, SessionHeader, TakeKey, Preferences, SurvivedHeader), responses(
     (status = 200, description = "The task", body = Grant),
     (status = 204, description = "No task became available in time"),
 ))]
@@ -176,7 +196,10 @@ async fn take_task(
     Params(wait): Params<Wait>,
     key: TakeKey,
     preferences: Preferences,
+    caller: Caller,
+    survivals: Survivals,
 ) -> Result<Response, Rejection> {
+    survivals.report(&caller, &path).await;
     take(&request, &path, Wanted::Task { key: key.key }, wait, preferences.wants_timing()).await
 }
 
@@ -218,6 +241,26 @@ async fn fail_task(
         (_, None) => Retry::AfterBackoff,
     };
     report(request, Kind::Task, &path, params, Ending::Fail(error, retry)).await
+}
+
+/// Runs a task again after a delay, without counting the attempt.
+///
+/// Use this when nothing is wrong with the task, but it is too early to run it. The task keeps its key, and
+/// later tasks in its group wait for it.
+#[utoipa::path(post, path = "/v1/tasks/postpone/{*path}", tag = "tasks", params(At, Postpone, SessionHeader),
+    request_body = Option<TaskPostponement>, responses(
+    (status = 204, description = "The task will run again after the delay"),
+    (status = 409, description = "The session no longer holds the task"),
+))]
+async fn postpone_task(
+    request: Result<SessionRequest>,
+    At(path): At,
+    Params(Postpone { grant, delay_ms }): Params<Postpone>,
+    Options(body): Options<TaskPostponement>,
+) -> Result<StatusCode, Rejection> {
+    let reason = Failure::new(body.reason.as_deref().unwrap_or("the worker postponed the task"));
+    let ending = Ending::Fail(reason, Retry::Postponed(delay_ms));
+    report(request, Kind::Task, &path, TakenGrant { grant }, ending).await
 }
 
 /// Returns a task to its position in the queue without counting the attempt.

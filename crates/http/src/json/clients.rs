@@ -108,7 +108,8 @@ pub struct SessionFacts {
     /// Whether the cluster is ending the session. It keeps what it holds until its timeout has passed.
     ending: bool,
     commands: u64,
-    /// The rate of commands and queries, averaged over the last 5 to 10 seconds.
+    /// The rate of commands and queries, averaged over the last 5 to 10 seconds. The requests of a busy process
+    /// that sends `Atomix-Process` count toward its oldest session, if it has one.
     requests_per_second: f64,
 }
 

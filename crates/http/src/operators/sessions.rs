@@ -130,7 +130,7 @@ async fn get_cluster_session(
         body = ClusterSessionEnding),
     (status = 404, description = "The session is not open"),
     (status = 409, description = "The session can't be closed because the gateway is using it to handle \
-        your requests"),
+        this request"),
 ))]
 async fn end_cluster_session(
     caller: Caller,

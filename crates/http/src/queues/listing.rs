@@ -1,10 +1,10 @@
-//! Routes for inspecting tasks and schedules.
+//! Routes for inspecting tasks.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use atomix::Index;
 use atomix::queue::op::Selector;
-use atomix::queue::{Schedule, TaskCounts, TaskInfo, TaskState};
+use atomix::queue::{TaskCounts, TaskInfo, TaskState};
 use atomix::resource::encoding::Any;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -23,11 +23,7 @@ const DEFAULT_LIMIT: usize = 100;
 const MAX_LIMIT: usize = 1_000;
 
 pub(super) fn routes() -> Routes {
-    Routes::new()
-        .routes(routes!(list_tasks))
-        .routes(routes!(get_task))
-        .routes(routes!(count_tasks))
-        .routes(routes!(list_schedules))
+    Routes::new().routes(routes!(list_tasks)).routes(routes!(get_task)).routes(routes!(count_tasks))
 }
 
 /// The state of a task.
@@ -64,6 +60,9 @@ struct Task {
     error: Option<String>,
     /// Milliseconds until a waiting task is due.
     delay_ms: u64,
+    /// If a schedule submitted the task, its scheduled time in Unix milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tick_ms: Option<u64>,
     #[serde(flatten)]
     facts: TaskFacts,
     data: Data,
@@ -97,27 +96,6 @@ pub(crate) struct Counts {
     longest_wait_ms: u64,
 }
 
-/// A schedule that submits tasks.
-#[derive(Serialize, ToSchema)]
-struct TaskSchedule {
-    name: String,
-    /// When the schedule runs, such as `every 60s`.
-    times: String,
-    /// The most recent scheduled time for which a task was submitted, in Unix milliseconds.
-    #[schema(required)]
-    last_tick_ms: Option<u64>,
-    /// The next scheduled time in Unix milliseconds, or `null` if it is unknown. A task is only submitted at that
-    /// time if a client is running the schedule.
-    #[schema(required)]
-    next_tick_ms: Option<u64>,
-}
-
-/// The schedules of a queue, sorted by name.
-#[derive(Serialize, ToSchema)]
-struct TaskSchedules {
-    schedules: Vec<TaskSchedule>,
-}
-
 impl From<TaskInfo<Any>> for Task {
     fn from(info: TaskInfo<Any>) -> Self {
         Task {
@@ -129,6 +107,7 @@ impl From<TaskInfo<Any>> for Task {
             },
             error: info.errors.last().map(|error| error.text.clone()),
             delay_ms: milliseconds(info.delay),
+            tick_ms: info.tick.and_then(unix_ms),
             facts: TaskFacts::from(&info),
             // One corrupt task must not hide the others.
             data: Data(info.task.unwrap_or_else(|error| Any::Text(format!("unreadable: {error}")))),
@@ -204,24 +183,6 @@ pub(crate) async fn counts_of(tasks: TaskQueue) -> Result<Counts> {
     Ok(Counts { due, delayed, unreadable, in_hand, dead, paused, resumes_in_ms, longest_wait_ms })
 }
 
-/// Lists the queue's schedules, which are run by Rust applications or the command line.
-#[utoipa::path(get, path = "/v1/tasks/schedules/{*path}", tag = "tasks", params(At), responses(
-    (status = 200, description = "The schedules", body = TaskSchedules),
-))]
-async fn list_schedules(caller: Caller, At(path): At, _: NoParams) -> Result<Json<TaskSchedules>> {
-    let list = |tasks: TaskQueue| async move { Ok(tasks.schedules().await?) };
-    let schedules = caller.find(&path, list).await?.into_iter().flatten().map(|schedule| TaskSchedule {
-        last_tick_ms: schedule.last_tick.and_then(unix_ms),
-        next_tick_ms: Schedule::from_stored(&schedule.times)
-            .ok()
-            .and_then(|parsed| parsed.next_after(SystemTime::now()))
-            .and_then(unix_ms),
-        name: schedule.name,
-        times: schedule.times,
-    });
-    Ok(Json(TaskSchedules { schedules: schedules.collect() }))
-}
-
-fn unix_ms(time: SystemTime) -> Option<u64> {
+pub(super) fn unix_ms(time: SystemTime) -> Option<u64> {
     time.duration_since(UNIX_EPOCH).ok().map(milliseconds)
 }

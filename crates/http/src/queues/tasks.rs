@@ -32,32 +32,32 @@ pub(super) fn routes() -> Routes {
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-struct Submit {
+pub(super) struct Submit {
     /// How long to wait before the task becomes available to workers, in milliseconds.
-    delay_ms: Option<u64>,
+    pub(super) delay_ms: Option<u64>,
     /// Among the tasks that are due, those with a higher priority run first. The default is 0.
     #[param(minimum = -128, maximum = 127)]
-    priority: Option<i8>,
+    pub(super) priority: Option<i8>,
     /// A deduplication key of up to 1,024 bytes. The task isn't added if another task with this key is
     /// waiting or running.
-    key: Option<String>,
+    pub(super) key: Option<String>,
     /// Adds the task even if a task with the same `key` is running. The new task runs afterward. If that
     /// task is waiting instead, it gets this body, the earlier due time and the higher priority.
-    rerun: Option<bool>,
+    pub(super) rerun: Option<bool>,
     /// The task's group, up to 1,024 bytes. Tasks in a group run one at a time, in the order in which they
     /// were submitted.
     #[param(min_length = 1)]
-    group: Option<String>,
+    pub(super) group: Option<String>,
     /// Headers for the worker, such as a trace context, as a JSON object with string values.
     #[param(example = r#"{"traceparent":"00-4bf92f-00f067-01"}"#)]
-    headers: Option<String>,
+    pub(super) headers: Option<String>,
     /// Keeps the task's outcome for `GET /v1/tasks/outcome`. If a task with the same `key` already exists,
     /// keeps that task's outcome.
-    keep_outcome: Option<bool>,
+    pub(super) keep_outcome: Option<bool>,
 }
 
 impl Submit {
-    fn options(self) -> Result<TaskOptions> {
+    pub(super) fn options(self) -> Result<TaskOptions> {
         let delay = Duration::from_millis(self.delay_ms.unwrap_or(0));
         let mut options = TaskOptions::new().delay(delay).priority(self.priority.unwrap_or(0));
         if self.rerun == Some(true) {
@@ -256,7 +256,8 @@ async fn cancel_task(caller: Caller, At(path): At, Params(chosen): Params<Chosen
 ///
 /// The worker of a running task loses its grant, the task isn't retried, and its fenced writes are rejected.
 /// The next task with the same group or key starts once that worker has reported or released the task, its
-/// grant has expired, or the attempt has timed out.
+/// session has ended, or the attempt has timed out. If the worker hangs, abort the task a second time, which
+/// lets the next task start immediately. Send an `Idempotency-Key`, so that a retry doesn't count as that.
 #[utoipa::path(post, path = "/v1/tasks/abort/{*path}", tag = "tasks", params(At, Chosen), responses(
     (status = 204, description = "The task was canceled"),
     (status = 404, description = "No such task is waiting or running"),

@@ -8,6 +8,9 @@
 //! A handler can also reach a final response without creating a record, for example if a transaction's
 //! condition isn't met. The gateway then *closes* the key by storing that response as the record's *note*.
 //! Otherwise, an earlier attempt that is still in flight could take effect later.
+//!
+//! A key can carry a *number*. The gateway passes it to the cluster, but otherwise treats the whole key as a
+//! plain one, exactly as an older gateway does.
 
 use std::sync::Arc;
 
@@ -34,6 +37,8 @@ use crate::problem::{Code, Outcome, PROBLEM_JSON, Problem, Result};
 const KEY: HeaderName = HeaderName::from_static("idempotency-key");
 const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
 const MAX_KEY: usize = 255;
+/// The start of a key that carries a number.
+const NUMBERED: &str = "atomix-numbered:";
 
 tokio::task_local! {
     static IS_REPLAY: bool;
@@ -64,6 +69,10 @@ struct KeyHeader {
     /// A unique string, such as a UUID, that makes this request safe to retry. For 10 minutes, a retry with
     /// the same key on any server returns the original response, with an `Idempotent-Replayed: true` header.
     /// Using the key for a different request fails with status 422.
+    ///
+    /// The cluster can store about 950 such keys per second. To write faster, number your writes with keys of
+    /// the form `atomix-numbered:ID:NUMBER:RANDOM`, and make one write at a time with each ID. The cluster
+    /// then keeps only the latest key of each ID, and rejects earlier ones with the code `stale-number`.
     #[param(rename = "Idempotency-Key", nullable = false, pattern = "^[!-~]{1,255}$")]
     key: Option<String>,
 }
@@ -115,13 +124,18 @@ async fn answer(shared: &Shared, request: Request, next: Next) -> Result<Respons
     let (mut parts, body) = request.into_parts();
     let mut caller = Caller::from_request_parts(&mut parts, &()).await?;
     let key = key_of(&parts)?.to_owned();
+    let number = number_in(&key)?;
     let body = Bytes::from(json::read(body, shared).await?);
     // Count the body toward the memory budget here, so that it is counted exactly once. The handler may run
     // twice, or may not read the body at all.
     if let Some(budget) = parts.extensions.remove::<Arc<BodyBudget>>() {
         budget.take(&body)?;
     }
-    let keyed = keyed_request(&caller, &key, &parts, &body);
+    let mut keyed = keyed_request(&caller, &key, &parts, &body);
+    if let Some((id, number)) = number {
+        let is_accepted = caller.accepts_numbers().await?;
+        keyed = keyed.numbered(&[caller.identity().as_bytes(), id.as_bytes()], number, is_accepted);
+    }
     caller.keyed = Some(keyed.clone());
     parts.extensions.insert(caller.clone());
     // The handler runs a second time only if storing its response under the key reveals that an earlier
@@ -186,9 +200,17 @@ fn conclusion(finding: Finding, response: Response) -> Option<Result<Response>> 
             let (minutes, mebibytes) = (KEPT_FOR.as_secs() / 60, MOST_BYTES >> 20);
             let detail = format!(
                 "the idempotency records from the last {minutes} minutes have reached the {mebibytes} MiB \
-                 storage limit: retry later"
+                 storage limit: retry later, or number your writes"
             );
             Err(Problem::new(Code::Limit, detail))
+        }
+        Finding::StaleNumber => Err(Problem::new(
+            Code::StaleNumber,
+            "the ID in this `Idempotency-Key` was already used with this number or a higher one: if this is \
+             the write's first attempt, send it again with a new ID",
+        )),
+        Finding::NeedsNumber => {
+            Err(Problem::new(Code::Unavailable, "the cluster finished an upgrade during this request: retry"))
         }
         Finding::Unsupported => Err(Problem::new(
             Code::NeedsUpgrade,
@@ -211,6 +233,21 @@ fn key_of(parts: &Parts) -> Result<&str> {
     }
     Err(Problem::malformed(format!(
         "`Idempotency-Key` must consist of 1 to {MAX_KEY} visible ASCII characters, such as a UUID"
+    )))
+}
+
+/// Returns the writer's ID and the write's number, or `None` if `key` is a plain key.
+fn number_in(key: &str) -> Result<Option<(&str, u64)>> {
+    let Some(rest) = key.strip_prefix(NUMBERED) else { return Ok(None) };
+    let mut fields = rest.splitn(3, ':').map(|field| Some(field).filter(|field| !field.is_empty()));
+    if let [Some(id), Some(number), Some(_random)] = [(); 3].map(|()| fields.next().flatten())
+        && let Ok(number) = number.parse()
+    {
+        return Ok(Some((id, number)));
+    }
+    Err(Problem::malformed(format!(
+        "a numbered `Idempotency-Key` must have the form `{NUMBERED}ID:NUMBER:RANDOM`, with a decimal number \
+         below 2^64"
     )))
 }
 

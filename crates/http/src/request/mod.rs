@@ -29,7 +29,7 @@ use self::long_requests::{Place, is_stream};
 pub(crate) use self::origin::Hosts;
 pub(crate) use self::params::{At, NoParams, Params, whole_number};
 pub(crate) use self::refusal::RefusalForm;
-use crate::callers::Caller;
+use crate::callers::{Caller, Source};
 use crate::gateway::Shared;
 use crate::problem::{Code, Problem, Result};
 
@@ -103,10 +103,8 @@ async fn with_caller(shared: Arc<Shared>, mut request: Request) -> Result<Reques
     }
     // Event streams always use the caller's shared client. Each client buffers its own events, so a stream
     // that resumed through a different client would have a gap.
-    let source = peer
-        .address
-        .filter(|_| !is_stream(&request))
-        .map(|address| crate::callers::Source::of(address, request.headers()));
+    let source =
+        if is_stream(&request) { Source::default() } else { Source::of(peer.address, request.headers()) };
     let is_dashboard = request.headers().get("x-requested-with").is_some_and(|app| app == "atomix-dashboard");
     let caller = Caller::admit(shared, guest, peer.address, source, is_dashboard).await?;
     request.extensions_mut().insert(caller);

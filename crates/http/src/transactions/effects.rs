@@ -14,6 +14,26 @@ use super::plan::{Operation, op};
 
 type Ttl = Option<Duration>;
 
+/// When a set's value or a multimap's pair expires after it is added.
+#[derive(Clone, Copy)]
+pub(super) enum Lifetime {
+    /// A new one never expires, and an existing one keeps its expiration time.
+    Unchanged,
+    /// Only a new one gets this TTL.
+    IfNew(Duration),
+    /// Even an existing one gets this TTL.
+    Renewed(Duration),
+}
+
+fn lifetime(part: &Fields<'_>) -> Parsed<Lifetime> {
+    match (part.ttl()?, part.optional("renew", Fields::flag)? == Some(true)) {
+        (None, false) => Ok(Lifetime::Unchanged),
+        (None, true) => Err("\"renew\" can only be used together with \"ttl\"".into()),
+        (Some(ttl), false) => Ok(Lifetime::IfNew(ttl)),
+        (Some(ttl), true) => Ok(Lifetime::Renewed(ttl)),
+    }
+}
+
 /// When a map entry or a value expires after a write.
 #[derive(Clone, Copy)]
 pub(super) struct Expiry {
@@ -33,10 +53,10 @@ pub(super) enum Effect {
     MapPut(Any, Any, Expiry),
     MapRemove(Any),
     MapClear,
-    SetAdd(Any, Ttl),
+    SetAdd(Any, Lifetime),
     SetRemove(Any),
     SetClear,
-    MultiMapPut(Any, Any, Ttl),
+    MultiMapPut(Any, Any, Lifetime),
     MultiMapRemove(Any, Any),
     MultiMapClear,
     ValueSet(Any, Expiry),
@@ -60,11 +80,11 @@ pub(super) const EFFECTS: &[Operation<Effect>] = &[
     }),
     op("map remove", Kind::Map, &["key"], |part| part.key().map(MapRemove)),
     op("map clear", Kind::Map, &[], |_| Ok(MapClear)),
-    op("set add", Kind::Set, &["value", "ttl"], |part| Ok(SetAdd(part.value()?, part.ttl()?))),
+    op("set add", Kind::Set, &["value", "ttl", "renew"], |part| Ok(SetAdd(part.value()?, lifetime(part)?))),
     op("set remove", Kind::Set, &["value"], |part| part.value().map(SetRemove)),
     op("set clear", Kind::Set, &[], |_| Ok(SetClear)),
-    op("multimap put", Kind::MultiMap, &["key", "value", "ttl"], |part| {
-        Ok(MultiMapPut(part.key()?, part.value()?, part.ttl()?))
+    op("multimap put", Kind::MultiMap, &["key", "value", "ttl", "renew"], |part| {
+        Ok(MultiMapPut(part.key()?, part.value()?, lifetime(part)?))
     }),
     op("multimap remove", Kind::MultiMap, &["key", "value"], |part| {
         Ok(MultiMapRemove(part.key()?, part.value()?))
@@ -154,12 +174,20 @@ impl Effect {
             }
             MapRemove(key) => _ = map().remove(key),
             MapClear => _ = map().clear(),
-            SetAdd(value, None) => _ = set().add(value),
-            SetAdd(value, Some(ttl)) => _ = handles.sets[path].with_ttl(*ttl).within(txn).add(value),
+            SetAdd(value, Lifetime::Unchanged) => _ = set().add(value),
+            SetAdd(value, Lifetime::IfNew(ttl)) => {
+                _ = handles.sets[path].with_ttl(*ttl).within(txn).add(value)
+            }
+            SetAdd(value, Lifetime::Renewed(ttl)) => _ = set().add_for(value, *ttl),
             SetRemove(value) => _ = set().remove(value),
             SetClear => _ = set().clear(),
-            MultiMapPut(key, value, None) => _ = multimap().within(txn).put(key, value),
-            MultiMapPut(key, value, Some(ttl)) => _ = multimap().with_ttl(*ttl).within(txn).put(key, value),
+            MultiMapPut(key, value, Lifetime::Unchanged) => _ = multimap().within(txn).put(key, value),
+            MultiMapPut(key, value, Lifetime::IfNew(ttl)) => {
+                _ = multimap().with_ttl(*ttl).within(txn).put(key, value)
+            }
+            MultiMapPut(key, value, Lifetime::Renewed(ttl)) => {
+                _ = multimap().within(txn).put_for(key, value, *ttl)
+            }
             MultiMapRemove(key, value) => _ = multimap().within(txn).remove(key, value),
             MultiMapClear => _ = multimap().within(txn).clear(),
             ValueSet(value, Expiry { ttl, keeps_ttl }) => {

@@ -298,6 +298,7 @@ mod tests {
         for (fields, words) in [
             (r#""op": "value set", "value": 1, "ttl": 5"#, "needs a unit"),
             (r#""op": "set add", "value": 1, "ttl": "0h0ms""#, r#""ttl" can't be zero"#),
+            (r#""op": "set add", "value": 1, "renew": true"#, r#"together with "ttl""#),
             (r#""op": "tasks submit", "value": 1, "priority": 128"#, "from -128 to 127"),
             (r#""op": "tasks submit", "value": 1, "key": """#, "it is empty"),
             (r#""op": "tasks cancel", "id": 1, "key": "k""#, r#"either "id" or "key""#),

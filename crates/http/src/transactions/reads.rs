@@ -16,6 +16,7 @@ pub(super) enum Read {
     SetContains(Any),
     SetList,
     MultiMapGet(Any),
+    MultiMapContains(Any, Any),
     ValueGet,
     LongGet,
     QueuePeek,
@@ -32,6 +33,9 @@ pub(super) const READS: &[Operation<Read>] = &[
     op("set contains", Kind::Set, &["value"], |part| part.value().map(SetContains)),
     op("set list", Kind::Set, &[], |_| Ok(SetList)),
     op("multimap get", Kind::MultiMap, &["key"], |part| part.key().map(MultiMapGet)),
+    op("multimap contains", Kind::MultiMap, &["key", "value"], |part| {
+        Ok(MultiMapContains(part.key()?, part.value()?))
+    }),
     op("value get", Kind::Value, &[], |_| Ok(ValueGet)),
     op("long get", Kind::Long, &[], |_| Ok(LongGet)),
     op("queue peek", Kind::Queue, &[], |_| Ok(QueuePeek)),
@@ -54,6 +58,7 @@ impl Read {
     ) -> BoxFuture<'a, Result<Answer, TransactionError>> {
         let map = || handles.maps[path].within(txn);
         let set = || handles.sets[path].within(txn);
+        let multimap = || handles.multimaps[path].within(txn);
         let queue = || handles.queues[path].within(txn);
         match self {
             MapGet(key) => Box::pin(map().get_versioned(key).map_ok(entry)),
@@ -61,7 +66,10 @@ impl Read {
             MapList(Some(prefix)) => Box::pin(map().range(Prefix(prefix)).map_ok(pairs)),
             SetContains(value) => Box::pin(set().contains(value).map_ok(Any::Bool).map_ok(Answer::value)),
             SetList => Box::pin(set().values().map_ok(values)),
-            MultiMapGet(key) => Box::pin(handles.multimaps[path].within(txn).get(key).map_ok(values)),
+            MultiMapGet(key) => Box::pin(multimap().get(key).map_ok(values)),
+            MultiMapContains(key, value) => {
+                Box::pin(multimap().contains(key, value).map_ok(Any::Bool).map_ok(Answer::value))
+            }
             ValueGet => Box::pin(handles.values[path].within(txn).get_versioned().map_ok(entry)),
             LongGet => Box::pin(handles.longs[path].within(txn).get().map_ok(integer).map_ok(Answer::value)),
             QueuePeek => Box::pin(queue().peek().map_ok(Answer::item)),

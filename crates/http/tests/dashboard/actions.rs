@@ -125,7 +125,7 @@ async fn a_revocation_names_every_grant_that_it_takes_and_only_the_dashboard_is_
     let row = |text: &str| format!("all('tbody tr').filter((row) => row.textContent.includes('{text}'))");
     let own = row("this dashboard");
     browser.until(&format!("{own}.length === 1 && {own}[0].textContent.includes('HTTP dashboard')")).await;
-    browser.until(&format!("{}.length === 1", row("HTTPconnected"))).await;
+    browser.until(&format!("{}.length === 1", row("HTTP gatewayconnected"))).await;
 
     browser.go("#/holders").await;
     browser.until(&format!("all('{REVOKE}').length === 3")).await;

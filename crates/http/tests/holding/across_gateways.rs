@@ -227,7 +227,7 @@ async fn a_cluster_from_a_backup_serves_no_session_of_the_old_one() {
 }
 
 /// Backs up a cluster, and restores the backup once it is `age` old in real time.
-async fn restored(old: &World, age: Duration) -> (World, tempfile::TempDir) {
+pub(super) async fn restored(old: &World, age: Duration) -> (World, tempfile::TempDir) {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("backup");
     old.atomix.save_backup(&file).await.unwrap();

@@ -1,12 +1,16 @@
 //! Tests HTTP sessions and the locks, leaderships and tasks that they hold.
 
 mod across_gateways;
+mod adjustments;
 mod completions;
 mod locks;
+mod losses;
 mod members;
 mod promises;
 mod sessions;
+mod shards;
 mod shared_sessions;
+mod stalls;
 mod takes;
 
 use std::time::Duration;

@@ -150,10 +150,10 @@ async fn a_validity_counts_from_the_request_also_after_a_long_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_gateway_without_a_leader_renews_nothing_and_a_lapsed_grant_stays_lost() {
+async fn a_gateway_renews_nothing_until_its_stalled_leader_returns() {
     let World { http, mut cluster, .. } = World::new(1).await;
     let holder = session(&http, SHORT / 2).await;
-    hold(&holder, "/l").await;
+    let (grant, _) = hold(&holder, "/l").await;
     cluster.freeze(0).unwrap();
     // The session's timeout in the cluster is twice the time to live.
     let lapse = Instant::now() + Duration::from_millis(SHORT);
@@ -166,7 +166,5 @@ async fn a_gateway_without_a_leader_renews_nothing_and_a_lapsed_grant_stays_lost
     .await;
     cluster.heal(0).unwrap();
     let reply = until(async || Some(holder.put(CURRENT, "").await).filter(|reply| reply.status != 503)).await;
-    if reply.status != 410 {
-        assert_eq!(reply.ok()["grants"], json!([]));
-    }
+    assert_eq!(reply.ok()["grants"][0]["token"], grant["token"]);
 }

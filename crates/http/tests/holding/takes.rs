@@ -75,22 +75,32 @@ async fn a_worker_can_ask_how_long_its_task_waited() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_task_is_suspect_after_two_crashes_in_a_row() {
-    let World { http, cluster: _cluster, .. } = World::new(1).await;
-    http.post("/v1/tasks/submit/t", 1).await.ok();
-    let attempts = [(false, "crash"), (false, "crash"), (true, "release"), (true, "fail"), (false, "crash")];
-    for (is_suspect, ending) in attempts.into_iter().chain([(false, "crash"), (true, "done")]) {
-        let (worker, grant) = until(async || {
-            let worker = session(&http, SHORT).await;
-            let reply = take(&worker, "a").await;
-            (reply.status == 200).then_some((worker, reply.json))
-        })
-        .await;
-        assert_eq!(grant["is_suspect"], is_suspect, "{grant}");
-        if ending != "crash" {
-            report(&worker, ending, &grant, json!({})).await.ok();
+async fn a_session_runs_a_suspect_task_alone_unless_its_worker_survived() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let tasks: Tasks = atomix.task_queue("/t", QueueSettings::default()).await.unwrap();
+    let ids = tasks.submit_all([1, 2, 3]).await.unwrap();
+    for _ in 0..2 {
+        let crashing = session(&http, SHORT).await;
+        for key in ["a", "b", "c"] {
+            assert_eq!(take(&crashing, key).await.status, 200);
         }
+        until(async || (tasks.counts().await.unwrap().due == 3).then_some(())).await;
     }
+    let worker = session(&http, LONG).await;
+    let first = take(&worker, "a").await.ok();
+    assert_eq!(take(&worker, "b").await.status, 204);
+    let waiting = worker.with("idempotency-key", "c");
+    let (second, ()) = tokio::join!(waiting.post("/v1/tasks/take/t?wait_ms=20000", ""), async {
+        until_waiters(&atomix, "/t", 1).await;
+        report(&worker, "done", &first, json!({})).await.ok();
+    });
+    assert_eq!((second.status, take(&worker, "d").await.status), (200, 204));
+
+    for invalid in ["7", "7:x", "7:1,,8:1", &["7:1"; 1_001].join(",")] {
+        assert_eq!(take(&worker.with("atomix-survived", invalid), "e").await.problem(), (400, "malformed"));
+    }
+    let survived = Vec::from_iter(ids.iter().map(|task| format!("{}:2", task.id))).join(", ");
+    assert_eq!(take(&worker.with("atomix-survived", &survived), "e").await.status, 200);
 }
 
 #[tokio::test(start_paused = true)]
@@ -257,7 +267,11 @@ async fn an_item_is_lost_after_the_patience_of_its_queue() {
         .await
         .ok();
     let lost = until(async || worker.put(CURRENT, "").await.ok()["lost"].get(0).cloned()).await;
-    assert_eq!(lost, json!({"grant": grant["grant"], "kind": "item", "path": "/q", "cause": "withdrawn"}));
+    let grant = &grant["grant"];
+    assert_eq!(
+        lost,
+        json!({"grant": grant, "kind": "item", "path": "/q", "cause": "withdrawn", "idempotency_key": "a"})
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -54,7 +54,27 @@ pub async fn can_contend(session: &dyn Session) -> Result<bool, ResourceError> {
 /// Returns [`ResourceError::NotUnderstood`] if an unfinished upgrade keeps that feature disabled. The call
 /// also fails if the cluster doesn't respond.
 pub async fn check_completions(session: &dyn Session) -> Result<(), ResourceError> {
-    let kind = Feature::AbsentCallers.name();
+    check_feature(session, Feature::AbsentCallers).await
+}
+
+/// Checks that the cluster supports [`Action::Listen`].
+///
+/// # Errors
+/// Fails in the same cases as [`check_completions`].
+pub async fn check_listening(session: &dyn Session) -> Result<(), ResourceError> {
+    check_feature(session, Feature::LossNotices).await
+}
+
+/// Checks that the cluster lets delegated sessions own shards.
+///
+/// # Errors
+/// Fails for the same reasons as [`check_completions`].
+pub async fn check_shards(session: &dyn Session) -> Result<(), ResourceError> {
+    check_feature(session, Feature::HttpShards).await
+}
+
+async fn check_feature(session: &dyn Session, feature: Feature) -> Result<(), ResourceError> {
+    let kind = feature.name();
     match state_of(session, kind).await? {
         Some(KindState::On) => Ok(()),
         _ => Err(ResourceError::NotUnderstood { kind, operation: 1 }),
@@ -129,15 +149,17 @@ impl Wakes {
     ///
     /// You must call this function before you send the poll's first command.
     pub fn new(session: Arc<dyn Session>, key: Key, name: Name, number: u64) -> Self {
+        let mut wakes = Wakes::of_listener(session, number);
+        wakes.abandon = Some(Command::Act(key, Action::Abandon(name, number)));
+        wakes
+    }
+
+    /// Like [`Wakes::new`], but for an [`Action::Listen`] or an [`Action::Watch`], which leave nothing to abandon.
+    pub fn of_listener(session: Arc<dyn Session>, number: u64) -> Self {
         let woken = Arc::new(Notify::new());
         let wake = woken.clone();
         let events = session.events(wake_address(number), Box::new(move |_, _| wake.notify_one()));
-        Wakes {
-            session,
-            woken,
-            abandon: Some(Command::Act(key, Action::Abandon(name, number))),
-            _events: events,
-        }
+        Wakes { session, woken, abandon: None, _events: events }
     }
 
     /// Waits until the poll should be resumed.

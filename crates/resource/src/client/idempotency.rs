@@ -3,13 +3,21 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use atomix_protocol::Index;
+use atomix_protocol::client::Consistency;
+use atomix_protocol::envelope::OperationStatus;
+use atomix_protocol::feature::Feature;
 use atomix_protocol::oversize::ReplyTooLarge;
+use atomix_protocol::question::KindState;
+use atomix_protocol::trouble::{FindTroubles, TroublePage};
+use atomix_protocol::{Index, codec};
 use atomix_session::{Completion, NotDone, Outcome, Session, SessionError};
 use bytes::Bytes;
 
+use crate::client::deferred::state_of;
 use crate::error::ResourceError;
-use crate::wire::idempotency::{Hash, KEPT_FOR, Keyed, LEVEL, MOST_BYTES, NOTE_BYTES, Verdict, hash};
+use crate::wire::idempotency::{
+    Hash, KEPT_FOR, Keyed, LEVEL, MOST_BYTES, NOTE_BYTES, RecordUsage, Verdict, WriteNumber, hash,
+};
 
 /// A handle whose write can carry an idempotency key.
 pub trait Keyable {
@@ -46,6 +54,31 @@ pub enum Finding {
     Full,
     /// An unfinished upgrade keeps idempotency keys disabled.
     Unsupported,
+    /// The key has no record, and its writer has already used this number or a higher one. An earlier request
+    /// with this key may have performed the write.
+    StaleNumber,
+    /// The key has no record, and its number was withheld although the cluster now [accepts
+    /// numbers](accepts_numbers).
+    NeedsNumber,
+}
+
+/// Returns whether the cluster accepts the numbers of writes. An unfinished upgrade keeps them disabled.
+///
+/// # Errors
+/// Returns an error if the cluster doesn't respond.
+pub async fn accepts_numbers(session: &dyn Session) -> Result<bool, ResourceError> {
+    Ok(state_of(session, Feature::NumberedWrites.name()).await? == Some(KindState::On))
+}
+
+/// Returns how much of the space for idempotency records is used, or `None` if the server is too old to say.
+///
+/// # Errors
+/// Returns an error if the cluster doesn't respond, or if the client lacks the `read` permission at `/`.
+pub async fn record_usage(session: &dyn Session) -> Result<Option<RecordUsage>, ResourceError> {
+    // Every path starts with a slash, which sorts before a zero, so this asks for an empty last page.
+    let answer = session.query(FindTroubles::after("0").encode(), Consistency::Linearizable).await?;
+    let decoded = codec::take_from_bytes::<(OperationStatus, TroublePage, RecordUsage)>(&answer.body);
+    Ok(decoded.ok().map(|((.., usage), _)| usage))
 }
 
 /// A request that has an idempotency key. All clones share the state of the request.
@@ -55,6 +88,8 @@ pub struct KeyedRequest(Arc<Shared>);
 struct Shared {
     key: Hash,
     fingerprint: Hash,
+    number: Option<WriteNumber>,
+    withholds_number: bool,
     progress: Mutex<Progress>,
 }
 
@@ -76,7 +111,20 @@ impl KeyedRequest {
     #[must_use]
     pub fn new(key: &[&[u8]], request: &[&[u8]]) -> Self {
         let fingerprint = hash(key.iter().chain(request));
-        KeyedRequest(Arc::new(Shared { key: hash(key), fingerprint, progress: Mutex::default() }))
+        let (key, progress) = (hash(key), Mutex::default());
+        KeyedRequest(Arc::new(Shared { key, fingerprint, number: None, withholds_number: false, progress }))
+    }
+
+    /// Makes this new request one of a writer's numbered writes. Its record then replaces that of the
+    /// writer's previous write, and the servers reject lower numbers.
+    ///
+    /// `writer` must contain the caller's identity and the ID that the caller chose, and the request's key
+    /// must determine both `writer` and `number`. Pass the result of [`accepts_numbers`] as `is_accepted`.
+    #[must_use]
+    pub fn numbered(self, writer: &[&[u8]], number: u64, is_accepted: bool) -> Self {
+        let number = Some(WriteNumber { writer: hash(writer), number });
+        let progress = Mutex::default();
+        KeyedRequest(Arc::new(Shared { number, withholds_number: !is_accepted, progress, ..*self.0 }))
     }
 
     /// Sets the note to store in the idempotency record of the next write.
@@ -108,8 +156,7 @@ impl KeyedRequest {
         path: &str,
         note: Bytes,
     ) -> Result<Finding, ResourceError> {
-        let keyed = Keyed { key: self.0.key, fingerprint: self.0.fingerprint, note, command: None };
-        let outcome = match session.submit(keyed.encode(path), &mut |_| ()).await {
+        let outcome = match session.submit(self.encode(path, note, None), &mut |_| ()).await {
             Err(SessionError::NotDone(NotDone::UnknownKind)) => return Ok(Finding::Unsupported),
             outcome => outcome?,
         };
@@ -124,6 +171,12 @@ impl KeyedRequest {
         let mut progress = self.progress();
         let is_allowed = !std::mem::replace(&mut progress.is_taken, true);
         Attempt { request: self.clone(), is_allowed }
+    }
+
+    fn encode(&self, path: &str, note: Bytes, command: Option<Bytes>) -> Bytes {
+        let Shared { key, fingerprint, number, withholds_number, .. } = *self.0;
+        let keyed = Keyed { key, fingerprint, note, command, number };
+        if withholds_number { keyed.encode_withholding(path) } else { keyed.encode(path) }
     }
 
     fn progress(&self) -> MutexGuard<'_, Progress> {
@@ -146,6 +199,8 @@ fn finding_of(verdict: Verdict) -> Option<Finding> {
         Verdict::Applied => Some(Finding::Applied),
         Verdict::Reused => Some(Finding::Reused),
         Verdict::Full => Some(Finding::Full),
+        Verdict::StaleNumber => Some(Finding::StaleNumber),
+        Verdict::NeedsNumber => Some(Finding::NeedsNumber),
         Verdict::NotRecorded | Verdict::Deleted => None,
     }
 }
@@ -167,9 +222,8 @@ impl Attempt {
             let reason = "an idempotency key covers only one write, but this request made more than one";
             return Completion::ready(Err(SessionError::Unknown(reason.into())));
         }
-        let Shared { key, fingerprint, .. } = *self.request.0;
         let note = self.request.progress().note.clone();
-        session.submit(Keyed { key, fingerprint, note, command: Some(command) }.encode(path), &mut |_| ())
+        session.submit(self.request.encode(path, note, Some(command)), &mut |_| ())
     }
 
     /// Records what the servers found for the key, and returns the outcome of the wrapped command (M11).
@@ -204,6 +258,10 @@ impl Attempt {
 fn inner_outcome(verdict: &Verdict, index: Index, body: Bytes) -> Result<Outcome, ResourceError> {
     let reason = match *verdict {
         Verdict::Recorded | Verdict::NotRecorded => return Ok(Outcome { index, body }),
+        Verdict::Replayed(..) if ReplyTooLarge::decode(&body).is_some() => {
+            let reason = "done, but the cluster dropped the large response to make space for newer writes";
+            return Err(ResourceError::Done(String::from(reason).into()));
+        }
         Verdict::Replayed(index, _) => return Ok(Outcome { index, body }),
         Verdict::Deleted => return Err(ResourceError::Deleted),
         Verdict::Noted(_) => {
@@ -212,6 +270,8 @@ fn inner_outcome(verdict: &Verdict, index: Index, body: Bytes) -> Result<Outcome
         Verdict::Applied | Verdict::Reused => {
             "this idempotency key was already used for a different request".into()
         }
+        Verdict::StaleNumber => "this writer has already used this number or a higher one".into(),
+        Verdict::NeedsNumber => "the cluster was just upgraded, and needs this write's number".into(),
         Verdict::Full => format!(
             "the idempotency records from the last {} minutes have reached their limit of {} MiB; retry \
              later",

@@ -58,6 +58,8 @@ pub enum Standing {
     Held(Held),
     /// The request's lock or permit was revoked. No other request can acquire it until it is released.
     Revoked,
+    /// The request's task was aborted, and holds up other tasks until the request releases it.
+    Aborted,
     /// The request is neither waiting nor holding anything.
     Gone,
 }

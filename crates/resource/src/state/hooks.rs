@@ -116,6 +116,11 @@ pub struct Hooks<R: Resource> {
     pub has_large_commands: bool,
     /// Allows [delegated sessions](crate::delegation) to hold this resource type's locks or permits.
     pub holdable: Option<Holdable<R>>,
+    /// Returns what a delegated session may claim because of one of its grants, such as the shards of a
+    /// member. The resource must publish an event to that session when it has something new to offer.
+    ///
+    /// Delegated sessions can only use a type with this hook once [`Feature::HttpShards`] is enabled.
+    pub offers: Option<fn(&R, Caller) -> Bytes>,
     /// Called when a gateway stops polling for a waiting request, which makes it [absent](crate::delegation),
     /// or starts again. The resource should then grant any requests that can proceed.
     ///
@@ -163,6 +168,7 @@ impl<R: Resource> Hooks<R> {
         wait_of: |_, _| None,
         queue_gauges: |_, _| None,
         holdable: None,
+        offers: None,
         presence_changed: None,
         takes_part: None,
         read_in_pieces: None,

@@ -16,16 +16,16 @@ fn draw(request: &KeyedRequest, desk: &Handle<Desk>) -> Result<(Index, u64), Res
     ready(desk.keyed(request).command(&Draw))
 }
 
-fn bare() -> Bare {
+pub(super) fn bare() -> Bare {
     let levels = registry().kinds().into_iter().chain(registry().further_levels()).collect();
     Bare { levels, ..Bare::new() }
 }
 
 fn keyed(key: u32, note: Bytes, command: Option<Bytes>) -> Bytes {
-    Keyed { key: hash([key.to_le_bytes()]), fingerprint: [2; 16], note, command }.encode("/a")
+    Keyed { key: hash([key.to_le_bytes()]), fingerprint: [2; 16], note, command, number: None }.encode("/a")
 }
 
-fn verdict(bare: &mut Bare, command: &Bytes) -> Verdict {
+pub(super) fn verdict(bare: &mut Bare, command: &Bytes) -> Verdict {
     Verdict::decode(&bare.command(ADA, command)).unwrap().0
 }
 
@@ -155,7 +155,9 @@ fn m11_records_expire_in_steps_and_not_early() {
 
 #[test]
 fn m11_a_full_table_refuses_new_keys_and_keeps_the_old_ones() {
-    let mut bare = bare();
+    // With this feature, the servers would drop the large notes. Old logs must replay without that.
+    let registry = registry().as_of(atomix_protocol::feature::Feature::NumberedWrites.name(), 0);
+    let mut bare = Bare { registry, ..bare() };
     let instance = bare.desk(ADA, "/a");
     let sit = |key| keyed(key, Bytes::new(), Some(operation(instance, 1, &[])));
     assert_eq!(verdict(&mut bare, &sit(0)), Verdict::Recorded);
@@ -226,7 +228,8 @@ fn m11_golden_bytes() {
     let without = bare.snapshot();
     let note = Bytes::from_static(b"n");
     let command = Some(operation(instance, 1, &[]));
-    let command = Keyed { key: [1; 16], fingerprint: [2; 16], note: note.clone(), command }.encode("/a");
+    let command =
+        Keyed { key: [1; 16], fingerprint: [2; 16], note: note.clone(), command, number: None }.encode("/a");
     let wire = [&b"\x01\x02/a\x0a(receipts)\x27"[..], &[1; 16], &[2; 16], b"\x01n\x01\x03\x02\x65\x01\x00"];
     assert_eq!(command, wire.concat());
     assert_eq!(bare.command(ADA, &command)[..], [62, 0, 0, 1]);
@@ -238,6 +241,8 @@ fn m11_golden_bytes() {
         (5, Verdict::Reused),
         (6, Verdict::Full),
         (7, Verdict::Deleted),
+        (8, Verdict::StaleNumber),
+        (9, Verdict::NeedsNumber),
     ];
     for (tag, verdict) in verdicts {
         assert_eq!(verdict.encode(&[])[..2], [62, tag]);

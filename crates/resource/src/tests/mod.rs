@@ -3,6 +3,7 @@
 mod decoding;
 mod handles;
 mod idempotency;
+mod numbered_writes;
 mod opening;
 mod permissions;
 mod rights;

@@ -144,7 +144,8 @@ fn a1_a_transaction_needs_the_rights_of_all_its_parts() {
     let complete = &call(scene.jobs, COMPLETE);
     let sit = &call(scene.desk, Sit::NUMBER);
     let for_another = || vec![Condition::Delegated(Index(1))];
-    let keyed = |command| Keyed { key: SECRET, fingerprint: SECRET, note: Bytes::new(), command };
+    let keyed =
+        |command| Keyed { key: SECRET, fingerprint: SECRET, note: Bytes::new(), command, number: None };
     for (conditions, commands, needed) in [
         (vec![condition(take), condition(sit)], vec![], [(Read, "/a"), (Read, "/b")]),
         (vec![condition(sit)], vec![take], [(Own, "/a"), (Read, "/b")]),

@@ -135,6 +135,16 @@ pub enum Action {
     ///
     /// This action needs the `(0.2.0 already held)` feature.
     Contend(Box<Ask>, Poll),
+    /// Returns the session's recent losses. The next loss, or the end of the session, then wakes the poll
+    /// with this number. Unlike the other actions, this one doesn't keep the session open.
+    ///
+    /// This action needs the `(0.3.0 loss notices)` feature.
+    Listen(u64),
+    /// Renews the session, and asks what the resource offers to the grant with this name. Unless the poll's
+    /// wait is zero, the session's next event wakes the poll.
+    ///
+    /// This action needs the `(0.3.0 http shards)` feature.
+    Watch(Name, Poll),
 }
 
 /// Identifies a request within a delegated session. Two requests with the same name count as the same
@@ -242,6 +252,11 @@ pub enum Answer {
     EndedOtherwise(u8),
     /// A request with another key is waiting for the same grant in this session.
     AlreadyWaiting,
+    /// The grants that the session recently lost, ordered by number.
+    Losses(Vec<Loss>),
+    /// The session was renewed. The bytes are the resource's offers, or `None` if the session doesn't hold
+    /// the watched grant.
+    Watched(Renewal, Option<Bytes>),
 }
 
 /// The limit that caused the servers to reject a command of a delegated session.
@@ -309,10 +324,11 @@ impl Command {
             Action::Ask(ask, _) | Action::Contend(ask, _) => Some(&ask.name.path),
             Action::Resume(name, ..)
             | Action::Abandon(name, _)
+            | Action::Watch(name, _)
             | Action::Withdraw(name)
             | Action::End { name, .. }
             | Action::Extend(name, ..) => Some(&name.path),
-            Action::Renew | Action::Close => None,
+            Action::Renew | Action::Close | Action::Listen(_) => None,
         }
     }
 
@@ -328,6 +344,8 @@ impl Command {
     pub(crate) fn features(&self) -> &'static [Feature] {
         match self {
             Command::Act(_, Action::Contend(..)) => &[Feature::Delegation, Feature::AlreadyHeld],
+            Command::Act(_, Action::Listen(_)) => &[Feature::Delegation, Feature::LossNotices],
+            Command::Act(_, Action::Watch(..)) => &[Feature::Delegation, Feature::HttpShards],
             _ => &[Feature::Delegation],
         }
     }
@@ -400,7 +418,7 @@ mod tests {
         let delegate = [&[63, 0][..], &secret, &caller, &[3, 4, 5, 6, 7]].concat();
         assert_eq!(Command::Delegate(terms).encode(), delegate);
         let asked = [1, b'q', 1, 1, 9, 0, 2, 1, 9, 3, 1, 9, 1, 8, 4, 6];
-        let actions: [(_, &[&[u8]]); 9] = [
+        let actions: [(_, &[&[u8]]); 10] = [
             (Action::Renew, &[&[0]]),
             (Action::Close, &[&[1]]),
             (Action::Ask(ask().into(), POLL), &[&[2], NAME, &[0; 16], &asked]),
@@ -410,6 +428,8 @@ mod tests {
             (Action::End { name: name(), number: 8, how: 2, call: None }, &[&[6], NAME, &[8, 2, 0]]),
             (Action::Extend(name(), 8, call(1)), &[&[7], NAME, &[8, 1, 1, 9]]),
             (Action::Contend(ask().into(), POLL), &[&[8], NAME, &[0; 16], &asked]),
+            (Action::Listen(4), &[&[9, 4]]),
+            (Action::Watch(name(), POLL), &[&[10], NAME, &[4, 6]]),
         ];
         for (action, parts) in actions {
             let command = Command::Act(KEY, action);
@@ -428,9 +448,11 @@ mod tests {
         let lost = vec![Loss { number: 6, name: name(), is_revoked: true }];
         let renewed = Answer::Renewed(Renewal { valid_ms: 9, grants: Vec::new(), lost });
         assert_eq!(renewed.encode(), [&[63, 1, 9, 0, 1, 6], NAME, &[1]].concat());
+        let renewal = Renewal { valid_ms: 9, grants: Vec::new(), lost: Vec::new() };
+        assert_eq!(Answer::Watched(renewal, Some("o".into())).encode()[..], [63, 21, 9, 0, 0, 1, 1, b'o']);
         let granted = [&[63, 2, 1], NAME, &[2, 3, 1, 4, 1, b'd', 0, 0]].concat();
         assert_eq!(Answer::Granted(promise.into(), None).encode(), granted);
-        let short: [(_, &[u8]); 18] = [
+        let short: [(_, &[u8]); 19] = [
             (Answer::Done, &[0]),
             (Answer::Waiting, &[3]),
             (Answer::Busy, &[4]),
@@ -449,6 +471,7 @@ mod tests {
             (Answer::Forgotten, &[17]),
             (Answer::EndedOtherwise(1), &[18, 1]),
             (Answer::AlreadyWaiting, &[19]),
+            (Answer::Losses(Vec::new()), &[20, 0]),
         ];
         for (answer, bytes) in short {
             assert_eq!(answer.encode(), [&[63], bytes].concat());

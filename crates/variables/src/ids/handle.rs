@@ -6,12 +6,8 @@ use std::sync::Arc;
 use atomix_resource::{Handle, ResourceError, ResourceHandle, Session, Sharing, open};
 use tokio::sync::Mutex;
 
-use super::op::Take;
+use super::op::{BLOCK_BITS, Take};
 use super::state::Ids;
-
-/// The number of low bits of an ID that hold its position within a block. The remaining bits are the log
-/// index of the command that reserved the block.
-const BLOCK_BITS: u32 = 12;
 
 /// A handle to a generator of IDs that are unique across the cluster, such as order numbers.
 ///

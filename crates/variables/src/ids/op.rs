@@ -5,6 +5,10 @@
 
 use atomix_resource::operations;
 
+/// The number of low bits of an ID that hold its position within a block. The remaining bits are the log
+/// index of the command that reserved the block.
+pub const BLOCK_BITS: u32 = 12;
+
 operations! {
     /// The set of commands that an ID generator supports.
     pub struct IdOperations;

@@ -7,11 +7,7 @@ processes. Only one caller at a time waits in the cluster for each lock. The oth
 
 import asyncio
 import math
-import os
-import socket
-import sys
 from collections.abc import Coroutine, Mapping
-from functools import partial
 from typing import Any
 from weakref import WeakValueDictionary
 
@@ -22,6 +18,7 @@ from .job import LEEWAY, STALLED, Job
 from .loop import log, post, spawn
 from .request import NO_BODY, Request
 from .session import CLOSING_TIME, Session
+from .survivals import Survivals
 from .time_limit import TimeLimits
 from .transport import Transport
 
@@ -41,6 +38,7 @@ class Grants:
         self._gates: WeakValueDictionary[object, asyncio.Lock] = WeakValueDictionary()
         self._waiting: set[Holding] = set()
         self._time_limits = TimeLimits(transport)
+        self._survivals = Survivals()
         self._is_closed = False
 
     def open_sessions(self) -> list[Session]:
@@ -61,10 +59,7 @@ class Grants:
         self._check_open()
         if holding.is_ended:
             return False
-        ask = partial(self._queue, holding, until, deadline)
-        holding.asking = asking = spawn(
-            holding.quarantine.take(holding, ask) if holding.quarantine else ask()
-        )
+        holding.asking = asking = spawn(self._queue(holding, until, deadline))
         self._waiting.add(holding)
         try:
             await asyncio.wait([asking])
@@ -100,7 +95,8 @@ class Grants:
                 session = self._session_of(holding) or await self._place(holding, deadline)
                 wait = max(0, min(until - now(), session.validity, POLL_TIME))
                 request = session.asking(holding, wait, until)
-                reply = await session.send(request, min(deadline, now() + wait + POLL_TIME))
+                with self._survivals.attached(request, holding.slot):
+                    reply = await session.send(request, min(deadline, now() + wait + POLL_TIME))
             except AtomixError as error:
                 if isinstance(error, Unavailable) and error._is_certificate_rejected:
                     if now() >= until or not self._waits_for_rotation(holding):
@@ -120,8 +116,9 @@ class Grants:
                     holding.confirm(reply.data, reply.sent, session.valid_until)
                     holding.cluster = session.cluster
                     holding.watch_clock(session.validity)
-                    if holding.slot.take:
+                    if holding.slot.kind == "task":
                         self._time_limits.watch(holding)
+                        session.listener.watch()
                     return True
             elif reply.reason == "waiting-period":
                 left = reply.problem["retry_after_ms"] / 1000
@@ -136,16 +133,17 @@ class Grants:
             else:
                 if holding.slot.take:
                     session.forget(holding)
-                    holding.slot = Holding("task", holding.slot.path).slot
+                    holding.slot = Holding(holding.slot.kind, holding.slot.path).slot
                 if now() >= until:
                     return False
                 await self._transport.slots.rest(request, until)
 
     def _waits_for_rotation(self, holding: Holding) -> bool:
         """Returns whether to keep waiting after the servers rejected the client's certificate."""
-        # Workers and candidates run unattended, so they also wait if they start before their certificate
-        # is valid. For other callers, a client that has never worked is probably misconfigured.
-        return self._transport.has_reached_cluster or holding.slot.kind in ("task", "leadership")
+        # Workers, candidates and shard members run unattended, so they also wait if they start before their
+        # certificate is valid. For other callers, a client that has never worked is probably misconfigured.
+        is_unattended = holding.slot.kind in ("task", "leadership", "shard-member")
+        return self._transport.has_reached_cluster or is_unattended
 
     def _session_of(self, holding: Holding) -> Session | None:
         return next(
@@ -157,8 +155,12 @@ class Grants:
         """Reserves the holding's slot in a session that has it free, opening a new session if necessary."""
         while True:
             self._sessions = self.open_sessions()
+            is_member = holding.slot.kind == "shard-member"
             for session in self._sessions:
+                if session.is_reserved or (is_member and session.holdings):
+                    continue
                 if holding.slot not in session.holdings and len(session.holdings) < SESSION_GRANTS:
+                    session.is_reserved = is_member
                     session.holdings[holding.slot] = holding
                     return session
             if self._opening is None or self._opening.done():
@@ -172,11 +174,9 @@ class Grants:
     async def _open(self, deadline: float) -> None:
         settings = self._transport.settings
         body = {"ttl_ms": milliseconds(settings.session_timeout), "label": settings.label}
-        program = os.path.basename(sys.argv[0] if sys.argv else "").encode(errors="replace").decode()
-        process = {"program": program or "python", "host": socket.gethostname(), "pid": os.getpid()}
-        request = Request("POST", "sessions", body=body | process)
+        request = Request("POST", "sessions", body=body | self._transport.process)
         reply = await self._transport.send(request, deadline)
-        self._sessions.append(Session(self._transport, reply))
+        self._sessions.append(Session(self._transport, reply, self._time_limits, self._survivals))
 
     def abandon(self, holding: Holding) -> None:
         """Cancels the wait for a grant, or releases the grant. Doesn't block, and is safe in any thread."""
@@ -228,21 +228,22 @@ class Grants:
         holding.end()
         post(forget)
 
-    def report(self, holding: Holding, result: str, body: Any = NO_BODY) -> Job[None]:
-        """Returns a job that reports a task's result. The cluster decides whether the result is too late."""
-        return self._write(self._report(holding, result, body))
+    def report(self, holding: Holding, result: str, body: Any = NO_BODY, **query: object) -> Job[None]:
+        """Returns a job that reports how an item or task ended. The cluster decides if that is too late."""
+        return self._write(self._report(holding, result, body, query))
 
     def _write(self, work: Coroutine[Any, Any, None]) -> Job[None]:
         return Job(work, self._transport.settings.timeout, lambda: Unknown(STALLED))
 
-    async def _report(self, holding: Holding, result: str, body: Any) -> None:
+    async def _report(self, holding: Holding, result: str, body: Any, query: dict[str, object]) -> None:
         try:
             session = self._owner(holding)
         finally:
             if not holding.is_inherited:
                 holding.end()
-        query = {"grant": holding.grant["grant"]}
-        request = session.request("POST", f"tasks/{result}{holding.slot.path}", query, body, is_write=True)
+        query["grant"] = holding.grant["grant"]
+        route = f"{'queues' if holding.slot.kind == 'item' else 'tasks'}/{result}{holding.slot.path}"
+        request = session.request("POST", route, query, body, is_write=True)
         reporting = session.give_back(holding, request)
         await asyncio.wait([reporting], timeout=self._transport.overtime(0))
         if not reporting.done():

@@ -136,8 +136,8 @@ def identify_cluster(link: Link, guards: list[GrantScope]) -> Job[None] | None:
 def obstacle_to_taking(guards: list[GrantScope], path: str) -> Lost | None:
     """Returns the error for code that wants a task from the queue at `path`, but runs under a lost guard."""
     for guard in guards:
-        # A loop may simply move on from a task that it lost, because the queue's next task replaces it.
-        is_replaced = guard.is_task and not guard.is_block and guard.holding.slot.path == path
+        # A loop may simply move on from a task or item that it lost, because the next one replaces it.
+        is_replaced = guard.holding.slot.take and not guard.is_block and guard.holding.slot.path == path
         if not is_replaced and (cause := guard.loss()):
             return Lost(f"lost {guard.holding}: {cause}; the code that runs under it can't take tasks")
     return None

@@ -6,7 +6,7 @@ import os
 import sys
 import uuid
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from .._telemetry import counter
 from .._time import now
@@ -15,14 +15,14 @@ from .loop import log, post
 from .request import NO_BODY
 from .transport import ATTEMPT_TIME
 
-if TYPE_CHECKING:
-    from .quarantine import Quarantine
-
 ROUTES = {
     "lock": "locks/holder",
     "permits": "semaphores/holder",
     "leadership": "elections/leader",
     "membership": "groups/members",
+    "item": "queues/take",
+    "shard-member": "shards/members",
+    "shard": "shards/holder",
     "task": "tasks/take",
 }
 
@@ -32,12 +32,19 @@ _count_loss = counter("atomix_client_grants_lost_total", "Locks, tasks and other
 class Slot(NamedTuple):
     """Identifies a grant within a session. A session has at most one grant in each slot.
 
-    For a task, `take` is the idempotency key of the request that takes it. For other grants, it is `None`.
+    For an item or a task, `take` is the idempotency key of the request that takes it. Otherwise it is `None`.
     """
 
     kind: str
     path: str
     take: str | None
+    number: int | None = None
+    """The grant number of a shard, because a session can own many shards at one path."""
+
+    @classmethod
+    def of(cls, grant: Mapping[str, Any]) -> "Slot":
+        number = grant["grant"] if grant["kind"] == "shard" else None
+        return cls(grant["kind"], grant["path"], grant.get("idempotency_key"), number)
 
 
 class Holding:
@@ -49,7 +56,7 @@ class Holding:
     def __init__(
         self, kind: str, path: str, query: Mapping[str, object] | None = None, body: Any = NO_BODY
     ) -> None:
-        self.slot = Slot(kind, path, uuid.uuid4().hex if kind == "task" else None)
+        self.slot = Slot(kind, path, uuid.uuid4().hex if kind in ("item", "task") else None)
         self.key = uuid.uuid4().hex
         """The idempotency key that tells the cluster which requests are repeats of this one."""
         self.query = dict(query or {})
@@ -84,8 +91,6 @@ class Holding:
         self.obstacle: str | None = None
         """The cause of the last failed renewal."""
         self.on_loss: Callable[[], object] = lambda: None
-        self.quarantine: Quarantine | None = None
-        """Set if a worker takes this task."""
         self.over = asyncio.Event()
         self.asking: asyncio.Task[bool] | None = None
         self.returning: asyncio.Task[None] | None = None
@@ -144,6 +149,12 @@ class Holding:
                 self.reason = verdict or reason
                 post(self._announce)
 
+    def note_verdict(self, cause: str) -> None:
+        """Records that the cluster lists the grant as lost."""
+        self.lose(f"the cluster reports it as {cause}", cause)
+        if self.is_ended and not self.is_completing:
+            self.late_loss = f"the cluster reports it as {cause}"
+
     def end(self) -> None:
         """Records that the application no longer relies on the grant."""
         with self._lock:
@@ -192,7 +203,5 @@ class Holding:
         self.on_loss()
         if self.grant:
             log.warning("lost %s: %s", self, self._loss)
-            if self.quarantine:
-                self.quarantine.note_loss(self)
             if self.reason:
                 _count_loss(1, {"reason": self.reason})

@@ -32,6 +32,8 @@ def decision_of(reply: Reply) -> Decision:
 class Acquisition(Request):
     """A request for permits, which waits in the cluster's line if its turn comes before `until`."""
 
+    takes_number = False
+
     def __init__(self, path: str, query: Mapping[str, object], until: float = 0) -> None:
         super().__init__("POST", f"rate-limiters/acquire{path}", query)
         self.place = (path, *(query[name] for name in ("key", "limit", "period_ms", "burst")))

@@ -15,6 +15,7 @@ from . import native
 from .faults import transport_for
 from .feed import Feed
 from .grants import Grants
+from .ids import IdBlocks
 from .job import STALLED, Job
 from .limiting import Limiters
 from .loop import post, spawn
@@ -30,6 +31,7 @@ class Connection:
         self.pid = os.getpid()
         self.transport = transport_for(settings, self)
         self.grants = Grants(self.transport)
+        self.ids = IdBlocks(self.transport)
         self.limiters = Limiters(self.transport)
         self.updates = Updates()
         self._feeds: WeakSet[Feed] = WeakSet()

@@ -68,7 +68,8 @@ class Replacement:
         try:
             while True:
                 try:
-                    return await self.transport.call(request)
+                    with request.settling():
+                        return await self.transport.call(request)
                 except AtomixError as error:
                     if not (recovery := protection.recover(error)):
                         raise

@@ -7,7 +7,8 @@ attempts may have taken effect. A write that fails while in doubt raises `Unknow
 import json
 import re
 import secrets
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
 from typing import Any
@@ -17,6 +18,7 @@ from .._errors import AtomixError, Denied, Fenced, Lost, NotDone, ResultLost, Un
 from .._tagged import dumps, serialize, tag, untag, untag_response
 from .._time import milliseconds, now
 from .endpoint import Address
+from .numbering import STALE_NUMBER, Writer, Writers
 from .settings import Identity
 
 NO_BODY: Any = object()
@@ -24,7 +26,7 @@ MAX_FENCES = 32
 """The most fences that a gateway accepts with one write."""
 SINGLE_FENCE_ROUTES = ("maps/", "values/", "numbers/", "queues/push/", "queues/pop/", "transactions")
 """The routes for which even a 0.2.0 gateway accepts one fence."""
-_FENCED_ROUTES = (*SINGLE_FENCE_ROUTES, "tasks/submit/", "topics/messages/")
+_FENCED_ROUTES = (*SINGLE_FENCE_ROUTES, "multimaps/", "sets/", "tasks/submit/", "topics/messages/")
 
 _VERDICTS = {"not-found", "condition-failed", "refused", "fenced", "wrong-kind", "lost"}
 """Error codes that give the cluster's final decision on a write, which also covers all earlier attempts."""
@@ -111,7 +113,8 @@ class Reply:
         """Whether the attempt may have taken effect despite this error response."""
         if not self.problem:
             return self.status >= 500
-        return self.problem["effect"] != "not-done" and self.status not in _TURNED_AWAY
+        is_turned_away = self.status in _TURNED_AWAY or self.code == STALE_NUMBER
+        return self.problem["effect"] != "not-done" and not is_turned_away
 
     @property
     def detail(self) -> str:
@@ -125,6 +128,9 @@ class Request:
     `accept` lists error codes and reasons to return as ordinary replies instead of raising an exception.
     `wait` is the number of seconds for which a server may hold the request before it responds.
     """
+
+    takes_number = True
+    """Whether the route stores an idempotency record for each key, so that numbering saves space."""
 
     def __init__(
         self,
@@ -153,6 +159,10 @@ class Request:
         self.is_write = is_write
         self.created = now()
         self.is_in_doubt = False
+        self.is_repeated = False
+        """Whether an attempt was sent while an earlier one with the same key could still take effect."""
+        self._needs_number = False
+        self._writer: Writer | None = None
         self.is_call = False
         """Whether this is a read or write of the application, rather than a request of the client itself."""
         self.is_hurried = False
@@ -177,10 +187,51 @@ class Request:
         """A hook that runs before each attempt."""
 
     def keyed(self) -> "Request":
-        """Marks this request as a write, and adds an idempotency key so that it applies at most once."""
+        """Marks this request as a write, and gives it a new idempotency key so that it applies at most once.
+
+        A numbered key is only chosen at the next attempt, so that a waiting write holds no writer.
+        """
+        self.release_writer()
         self.is_write = True
-        self.headers["Idempotency-Key"] = secrets.token_hex(16)
+        self.is_repeated = False
+        self._needs_number = self.takes_number
+        if not self.takes_number:
+            self.headers["Idempotency-Key"] = secrets.token_hex(16)
         return self
+
+    def take_number(self, writers: Writers) -> None:
+        """Chooses the numbered key that `keyed` has asked for, if any."""
+        if self._needs_number:
+            self._needs_number = False
+            writer = self._writer = writers.take()
+            self.headers["Idempotency-Key"] = writer.next_key()
+
+    def release_writer(self) -> None:
+        """Gives up this write's record. Call this only once the caller knows the outcome, and so won't retry.
+
+        The writer of a repeated write is abandoned instead. An earlier attempt may still be on its way
+        through a 0.2.0 gateway, which ignores numbers, and only the record can stop that attempt.
+        """
+        writer, self._writer = self._writer, None
+        if writer and not self.is_repeated:
+            writer.release()
+
+    def renumber(self, writers: Writers) -> None:
+        """Switches to a new writer, after the cluster has rejected the only attempt for its number."""
+        writers.forget()
+        self._writer = None
+        self.keyed()
+
+    @contextmanager
+    def settling(self) -> Iterator[None]:
+        """Releases the writer if the block gives the caller a reply, or an error that leaves no doubt."""
+        try:
+            yield
+        except AtomixError:
+            if not self.is_in_doubt:
+                self.release_writer()
+            raise
+        self.release_writer()
 
     def failure(self, kind: type[AtomixError], detail: str, code: str | None = None) -> AtomixError:
         """Returns an error of class `kind`, or `Unknown` if this is a write that may have taken effect."""

@@ -1,6 +1,7 @@
 """Keeps a session alive, and builds the requests that acquire and release its grants."""
 
 import asyncio
+import math
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
@@ -10,7 +11,10 @@ from .._telemetry import is_measuring
 from .._time import now
 from .holding import ROUTES, Holding, Slot
 from .loop import spawn
+from .losses import LossListener
 from .request import NO_BODY, Poll, Reply, Request
+from .survivals import Survivals
+from .time_limit import TimeLimits
 from .transport import ATTEMPT_TIME, Transport
 
 CLOSING_TIME = 3.0
@@ -18,19 +22,25 @@ CLOSING_TIME = 3.0
 
 
 class Session:
-    def __init__(self, transport: Transport, opened: Reply) -> None:
+    def __init__(
+        self, transport: Transport, opened: Reply, time_limits: TimeLimits, survivals: Survivals
+    ) -> None:
         self._transport = transport
+        self._survivals = survivals
         self._id: str = opened.data["session"]
         self.cluster: str | None = opened.data.get("cluster")
         self.validity: float = opened.data["valid_for_ms"] / 1000
         self.valid_until: float = opened.sent + self.validity
         self.is_ended = False
+        self.is_reserved = False
+        """Whether a shard member has this session to itself."""
         self.holdings: dict[Slot, Holding] = {}
         """The holding in each slot.
 
         A holding keeps its slot until the cluster confirms the release. Otherwise, the next caller could
         receive the old grant and its fencing token.
         """
+        self.listener = LossListener(self, time_limits)
         self._last_use = now()
         self._is_closing = False
         self._inquiry: asyncio.Task[None] | None = None
@@ -64,7 +74,7 @@ class Session:
 
     def asking(self, holding: Holding, wait: float = 0, until: float = 0) -> Request:
         """Builds the request that acquires a grant. Repeating the request returns the same grant."""
-        kind, path, take = holding.slot
+        kind, path, take, _ = holding.slot
         if kind == "membership":
             wait = 0
         request = Poll(
@@ -79,10 +89,15 @@ class Session:
         )
         if kind != "membership":
             request.headers["Idempotency-Key"] = take or holding.key
-        if take and is_measuring():
+        if kind == "task" and is_measuring():
             # This asks how long the task has waited, which costs the server a read.
             request.headers["Prefer"] = "timing"
         return request
+
+    def polling_shards(self, path: str, version: str | None, wait: float) -> Request:
+        headers = {"Atomix-Session": self._id}
+        query = {"after": version}
+        return Poll("POST", f"shards/poll{path}", query, headers=headers, wait=wait, until=math.inf)
 
     def forget(self, holding: Holding) -> None:
         if self.holdings.get(holding.slot) is holding:
@@ -125,7 +140,7 @@ class Session:
             await self.renew()
 
     async def release(self, holding: Holding) -> None:
-        kind, path, take = holding.slot
+        kind, path, take, _ = holding.slot
         number = holding.grant.get("grant")
         if holding.is_spent:
             body = {"error": "its only attempt was interrupted"}
@@ -139,7 +154,8 @@ class Session:
                 if reply.status != 200:
                     return
                 number = reply.data["grant"]
-            await self._insist(self.request("POST", f"tasks/release{path}", {"grant": number}))
+            route = "queues/fail" if kind == "item" else "tasks/release"
+            await self._insist(self.request("POST", route + path, {"grant": number}))
             return
         while True:
             request = self.request(
@@ -187,7 +203,7 @@ class Session:
         reply = await self.send(self.request("PUT", "sessions/current"), now() + self.validity / 2)
         self.validity = reply.data["valid_for_ms"] / 1000
         self.valid_until = reply.sent + self.validity
-        grants = {Slot(it["kind"], it["path"], it.get("idempotency_key")): it for it in reply.data["grants"]}
+        grants = {Slot.of(it): it for it in reply.data["grants"]}
         causes = {it["grant"]: it["cause"] for it in reply.data["lost"]}
         for holding in held:
             grant = grants.get(holding.slot)
@@ -199,16 +215,21 @@ class Session:
                 and all(str(grant.get(it)) == str(holding.grant.get(it)) for it in ("token", "member"))
             ):
                 holding.confirm(grant, reply.sent, self.valid_until)
-            elif cause or not holding.is_completing:
-                verdict = cause or "withdrawn"
-                holding.lose(f"the cluster reports it as {verdict}", verdict)
-                if cause and holding.is_ended and not holding.is_completing:
-                    holding.late_loss = f"the cluster reports it as {cause}"
+            elif cause:
+                holding.note_verdict(cause)
+            elif not holding.is_completing:
+                holding.lose("the cluster reports it as withdrawn", "withdrawn")
             # Don't release a lost grant until its validity ends, because the application may be in the middle
             # of a step that relies on it.
             if holding.loss() and now() > holding.valid_until and not holding.slot.take:
                 self.give_back(holding)
+        # An aborted task holds up its group until it is released, even if the task never arrived here.
+        lost = {Slot.of(it): it for it in reply.data["lost"]}
+        grants |= {slot: it for slot, it in lost.items() if slot.kind == "task" and slot.take}
         for slot in grants.keys() - known - self.holdings.keys():
+            if slot.kind == "shard":
+                # The member's poll reports this shard too.
+                continue
             # A delayed request acquired this grant after its caller gave up, so release it.
             stray = self.holdings[slot] = Holding(slot.kind, slot.path)
             stray.slot = slot
@@ -217,10 +238,13 @@ class Session:
             self.give_back(stray)
 
     def _end(self, cause: str, reason: str | None = "session_ended") -> None:
-        self.is_ended = True
+        was_open, self.is_ended = not self.is_ended, True
+        self.listener.stop()
         for holding in self.holdings.values():
             if holding.grant:
                 holding.lose(cause, reason=reason)
+                if was_open:
+                    self._survivals.note(holding)
 
     async def close(self) -> None:
         """Closes the session, which releases its grants. If the request fails, the session will expire."""

@@ -30,6 +30,10 @@ class _Limit(NamedTuple):
     seconds: float
     reached_at: float
 
+    def is_near(self) -> bool:
+        """Returns whether the cluster's clock may already have reached the limit."""
+        return now() > max(self.reached_at - LATE_DELIVERY, self.task.valid_until)
+
     def enforce(self) -> None:
         # Delay the release until the cluster has also seen the limit pass. An earlier release wouldn't use up
         # an attempt.
@@ -61,11 +65,7 @@ class TimeLimits:
         earlier = self._limits.get(_sequence(task))
         # Leave the previous task alone if a transaction is completing it. The commit also lets the next task
         # start, and that task may arrive before the commit's response.
-        if (
-            earlier
-            and not earlier.task.is_completing
-            and received > max(earlier.reached_at - LATE_DELIVERY, earlier.task.valid_until)
-        ):
+        if earlier and not earlier.task.is_completing and earlier.is_near():
             earlier.enforce()
 
         def enforce() -> None:
@@ -74,6 +74,12 @@ class TimeLimits:
 
         delay = min(LOOKUP_DELAY, max(LOOKUP_DELAY / 10, task.valid_for() / 2))
         asyncio.get_running_loop().call_later(delay, enforce)
+
+    def enforce_if_near(self, task: Holding) -> None:
+        """Gives the time limit as the cause for a task that the cluster took away at about that time."""
+        limit = self._limits.get(_sequence(task))
+        if limit and limit.task is task and limit.is_near():
+            limit.enforce()
 
     async def _enforce(self, task: Holding, received: float) -> None:
         seconds = await self._limit_of(task, received)

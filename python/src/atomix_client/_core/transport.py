@@ -2,15 +2,20 @@
 
 import asyncio
 import math
+import os
 import random
+import socket
+import sys
 from collections import Counter
 from collections.abc import Iterator
+from urllib.parse import urlencode
 
 from .._errors import AtomixError, Closed, NotDone, Unavailable
 from .._time import now
 from .endpoint import Address, Endpoint
 from .job import STALLED, Job
 from .loop import log, within
+from .numbering import STALE_NUMBER, Writers
 from .outage import Outage
 from .port_check import PortCheck
 from .rejection import CLIENT_CERTIFICATE, NATIVE_PORT, NO_ROUTE, Rejected, Rejections, check_proxy_rejection
@@ -49,15 +54,26 @@ def backoff() -> Iterator[float]:
         pause = min(pause * 2, 0.5)
 
 
+def _this_process() -> dict[str, object]:
+    program = os.path.basename(sys.argv[0] if sys.argv else "") or "python"
+    # Operators see only the first 200 bytes, and a longer name could make the headers too large.
+    program, host = (it[:200].encode(errors="replace").decode() for it in (program, socket.gethostname()))
+    return {"program": program, "host": host, "pid": os.getpid()}
+
+
 class Transport:
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
         self.url = random.choice(settings.urls)
+        self.process = _this_process()
+        """What operators see about this process. Its requests and its sessions must report the same."""
+        self._headers = [*_HEADERS, ("Atomix-Process", urlencode(self.process))]
         self.is_closed = False
         self.has_reached_cluster = False
         """Whether the cluster has ever responded, which shows that the client's settings were right."""
         self.throttle = Throttle()
         self.slots = Slots()
+        self._writers = Writers()
         self._warned_at = -math.inf
         self._pausing: Counter[bool] = Counter()
         """The numbers of reads and of writes that are pausing before a retry, by `Request.is_write`."""
@@ -186,7 +202,12 @@ class Transport:
         """Makes one attempt, and returns its response or the reason why it has none."""
         was_in_doubt = request.is_in_doubt
         try:
-            return await self._attempt(url, request, deadline)
+            while True:
+                request.take_number(self._writers)
+                reply = await self._attempt(url, request, deadline)
+                if reply.code != STALE_NUMBER or request.is_in_doubt:
+                    return reply
+                request.renumber(self._writers)
         except OSError as error:
             failure = await self.explain(request, error, deadline)
         if isinstance(failure, Rejected):
@@ -263,7 +284,7 @@ class Transport:
             too_long._is_too_large = True
             raise too_long
         identity = request.identity = self._identity(request)
-        headers = [("Host", endpoint.authority), *_HEADERS, *request.headers.items()]
+        headers = [("Host", endpoint.authority), *self._headers, *request.headers.items()]
         if identity.token:
             headers.append(("Authorization", f"Bearer {identity.token}"))
         if request.content:
@@ -288,6 +309,7 @@ class Transport:
             if now() >= deadline:
                 request.is_in_doubt = was_in_doubt
                 raise TimeoutError("the timeout expired before the request could be sent")
+            request.is_repeated |= was_in_doubt
             wire.send(request.method, target, headers, request.content)
         except BaseException:
             wire.close()

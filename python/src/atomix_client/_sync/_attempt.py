@@ -13,7 +13,7 @@ from .._core.protection import check_outside_transaction
 from .._errors import AtomixError, NotDone
 from .._failure import describe
 from .._measuring import AttemptMeter
-from .._records import Dead, Retry
+from .._records import Dead, Postpone, Retry
 from .._time import Duration, milliseconds, now, seconds
 from . import _bridge
 from ._grant import Guard
@@ -38,8 +38,8 @@ class Attempt(Guard, Generic[V]):
     still write and report its result, unless another worker has taken the task.
 
     A worker reports the result of each attempt for you. If you got the attempt from `TaskQueue.take`, you
-    must call `done`, `fail` or `release`, or use the attempt as a context manager. The context manager
-    completes the task at the end of the block, or fails the attempt if the block raises an exception.
+    must call `done`, `fail`, `postpone` or `release`, or use the attempt as a context manager. The context
+    manager completes the task at the end of the block, or fails the attempt if the block raises an exception.
 
     Some failures aren't the task's fault: the worker can't decode the payload, or the handler fails because
     an Atomix quota, disk or queue is full. If this happens on the task's last attempt, the worker returns the
@@ -162,6 +162,11 @@ class Attempt(Guard, Generic[V]):
                 sending the result in the background.
         """
         self._leave_scope()
+        if isinstance(error, Postpone):
+            reason = {"reason": describe(error)}
+            with self._meter.reporting("postponed"):
+                self._call(self._grants.report(self._holding, "postpone", reason, delay_ms=error._after_ms))
+            return
         body: dict[str, Any] = {"error": describe(error)}
         if isinstance(error, Dead):
             body["retry"] = False
@@ -169,6 +174,18 @@ class Attempt(Guard, Generic[V]):
             body["retry_after_ms"] = error._after_ms
         with self._meter.reporting("failed" if self._has_begun else "unreadable"):
             self._call(self._grants.report(self._holding, "fail", body))
+
+    @_bridge.runs_in_caller
+    def postpone(self, delay: Duration, reason: str = "the handler postponed the task") -> None:
+        """Ends this attempt, and runs the task again after `delay` without using up an attempt.
+
+        A handler can raise `Postpone` instead. The queue records `reason` as the task's error.
+
+        Raises:
+            NotDone: The server is too old to postpone a task. The client releases the task instead, at its
+                next session renewal. The other errors are the same as for `fail`.
+        """
+        return self.fail(Postpone(reason, after=delay))
 
     @_bridge.runs_in_caller
     def release(self) -> None:
@@ -211,7 +228,7 @@ class Attempt(Guard, Generic[V]):
             self._give_back("canceled")
         elif self._is_spared(error):
             self._is_postponed_for_space = self._has_begun
-            # The HTTP API can't postpone a task, and a released task is due immediately, so hold on to the
+            # A 0.2.0 gateway can't postpone a task, and a released task is due immediately, so hold on to the
             # task for a while before releasing it.
             self._holding.return_delay = min(_POSTPONEMENT, self.valid_for / 2)
             self._give_back("postponed" if self._has_begun else "unreadable")

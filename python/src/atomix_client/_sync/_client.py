@@ -5,7 +5,7 @@ import os
 from collections.abc import Callable, Iterable
 from typing import Any, TypeVar
 
-from .._codec import K, V, ValueType, codec_of
+from .._codec import Codec, K, V, ValueType, codec_of
 from .._core.guarding import leave_guards
 from .._core.link import Link
 from .._core.settings import Credentials, File, Settings, parse_urls
@@ -15,14 +15,25 @@ from .._time import Duration, now, seconds
 from . import _bridge
 from ._coordination import Election, Group, Lock, Semaphore
 from ._handle import find_guards, send_write
+from ._ids import IdGenerator
 from ._map import Map
+from ._multimap import MultiMap
+from ._queue import Queue
 from ._rate_limiter import RateLimiter
+from ._set import Set
+from ._shards import Shards
 from ._tasks import TaskQueue
 from ._topic import Topic
 from ._transaction import Transaction
 from ._variables import Number, Value
 
 T = TypeVar("T")
+
+
+def _key_codec(key: ValueType[K]) -> Codec[K]:
+    keys: Any = key or str
+    # Skip the round-trip check for string keys, so that a UUID or a date can stand for its string form.
+    return codec_of(keys, is_exact=keys is not str)
 
 
 class Client:
@@ -124,9 +135,26 @@ class Client:
             type: The type of the map's values. See `Client` for the supported types.
             key: The type of the map's keys. Defaults to `str`.
         """
-        keys: Any = key or str
-        # Skip the round-trip check for string keys, so that a UUID or a date can stand for its string form.
-        return Map(self._link, path, codec_of(keys, is_exact=keys is not str), codec_of(type))
+        return Map(self._link, path, _key_codec(key), codec_of(type))
+
+    def set(self, path: str, type: ValueType[V] = None) -> Set[V]:
+        """Returns a handle to the set at `path`, whose values are of the given `type`."""
+        return Set(self._link, path, codec_of(type))
+
+    def multimap(self, path: str, type: ValueType[V] = None, *, key: ValueType[K] = None) -> MultiMap[K, V]:
+        """Returns a handle to the multimap at `path`, which has a set of values for each key.
+
+        The arguments are the same as for `map`.
+        """
+        return MultiMap(self._link, path, _key_codec(key), codec_of(type))
+
+    def queue(self, path: str, type: ValueType[V] = None) -> Queue[V]:
+        """Returns a handle to the plain queue at `path`, whose items are of the given `type`."""
+        return Queue(self._link, path, codec_of(type))
+
+    def ids(self, path: str) -> IdGenerator:
+        """Returns a handle to the generator of unique IDs at `path`."""
+        return IdGenerator(self._link, path)
 
     def value(self, path: str, type: ValueType[V] = None) -> Value[V]:
         """Returns a handle to the resource at `path` that stores a single value of the given `type`."""
@@ -154,7 +182,8 @@ class Client:
         Args:
             path: The name of the semaphore.
             permits: The total number of permits. You must pass this unless the semaphore already exists. If
-                it exists with a different number, the cluster rejects your requests for permits.
+                it exists with a different number, the cluster rejects your requests for permits, unless that
+                number came from `Semaphore.set_permits`.
             timeout: How long to wait each time you acquire permits before raising `NotAcquired`. By default,
                 the wait is unlimited.
         """
@@ -180,6 +209,17 @@ class Client:
     def group(self, path: str, type: ValueType[V] = None) -> Group[V]:
         """Returns a handle to the group at `path`, whose members provide data of the given `type`."""
         return Group(self._link, path, codec_of(type))
+
+    def shards(self, path: str, layout: int | Iterable[str], type: ValueType[V] = None) -> Shards[V]:
+        """Returns a handle to the shards at `path`, without joining as a member.
+
+        Args:
+            path: The name of the shards, such as `/tenants`.
+            layout: The number of shards, or a list of their names. The first member creates the shards with
+                it. Later members must have the same layout, unless it was replaced with `Shards.set_layout`.
+            type: The type of the data that members provide.
+        """
+        return Shards(self._link, path, layout, codec_of(type))
 
     def task_queue(self, path: str, type: ValueType[V] = None) -> TaskQueue[V]:
         """Returns a handle to the task queue at `path`, whose tasks have payloads of the given `type`."""

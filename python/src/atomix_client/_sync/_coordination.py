@@ -8,10 +8,11 @@ from typing import Any, Generic
 from .._codec import Codec, V, decoded
 from .._core.holding import ROUTES, Holding
 from .._core.link import Link
+from .._core.request import Request
 from .._records import Contender, Leader, Member
 from .._time import Duration
 from ._grant import Claim, Grant, Guard
-from ._handle import Handle
+from ._handle import Handle, write
 from ._rejoining import RejoiningMembership
 from ._watch import Watch, watch_states
 
@@ -87,6 +88,24 @@ class Semaphore(_Contended, Claim[Grant]):
         semaphore's total number of permits.
         """
         return Claim(lambda: self._grant(count), self._timeout)
+
+    def set_permits(self, permits: int) -> int:
+        """Changes the total number of permits for all clients, and returns the previous number.
+
+        If you lower the number, current holders keep their permits. A request for more than the new total
+        raises `NotDone`, even if it is already waiting, so zero rejects requests rather than pausing them.
+
+        From now on, the cluster keeps the semaphore until you delete it, and ignores the number that clients
+        pass to `Client.semaphore`. If the semaphore didn't exist, the result is `permits`.
+        """
+        request = Request("PUT", f"semaphores/permits{self.path}", body=permits)
+        return write(self._link, request, lambda reply: int(reply.data["previous"]))
+
+    def available(self) -> int:
+        """Returns the number of permits that are free. It can be out of date by the time you use it."""
+        found = self._find("semaphores/permits")
+        # The cluster deletes a semaphore when no client is using it, unless its number was set.
+        return int(found["available"]) if found else self._permits or 0
 
     def _grant(self, count: int) -> Grant:
         return Grant(self._link, Holding("permits", self.path, {"permits": self._permits, "count": count}))

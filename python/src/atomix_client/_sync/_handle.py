@@ -47,7 +47,8 @@ def send_write(link: Link, request: Request) -> Reply:
     protection: Protection = request.protection
     while True:
         try:
-            return read(link, request)
+            with request.settling():
+                return read(link, request)
         except AtomixError as error:
             if not (recovery := protection.recover(error)):
                 raise

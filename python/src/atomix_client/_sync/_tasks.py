@@ -15,22 +15,14 @@ from .._errors import AtomixError, NotDone, ResultLost, Unavailable
 from .._measuring import Submission
 from .._records import Deferred, Outcome, QueueSettings, Submitted, Task, TaskCounts
 from .._signals import at_sigterm
-from .._time import Duration, limit, milliseconds, now, seconds
+from .._time import Duration, limit, milliseconds, moment, now, seconds
 from . import _bridge
 from ._attempt import Attempt
 from ._handle import Handle, find_guards, is_ok, nothing, write
+from ._schedules import Scheduling
+from ._task_options import task_options
 from ._transaction import Transaction, Within, timed
 from ._worker import Worker
-
-
-def _options(
-    priority: int, key: str | None, rerun: bool, group: str | None, headers: Mapping[str, str] | None
-) -> dict[str, Any]:
-    if key == "" or group == "":
-        raise ValueError("a task's `key` or `group` can't be empty: pass a nonempty string or None")
-    names = {name: str(text) for name, text in (("key", key), ("group", group)) if text is not None}
-    options = {"priority": priority, "rerun": rerun, "headers": dict(headers or {})}
-    return {name: value for name, value in options.items() if value} | names
 
 
 def _submitted(reply: Reply) -> Submitted:
@@ -70,7 +62,7 @@ class _WaitForSpace:
         return handler.wait_ends(*self._limits[handler])
 
 
-class TaskQueue(Handle, Generic[V]):
+class TaskQueue(Scheduling[V]):
     """A handle to a task queue, which delivers background jobs to workers and retries those that fail.
 
     Get a handle with `Client.task_queue`. Producers add tasks with `submit`, and workers process them with
@@ -132,7 +124,7 @@ class TaskQueue(Handle, Generic[V]):
             NotDone: The task wasn't added, for example because the queue is full.
             ValueError: `key` or `group` is an empty string.
         """
-        query = {"delay_ms": milliseconds(delay), **_options(priority, key, rerun, group, headers)}
+        query = {"delay_ms": milliseconds(delay), **task_options(priority, key, rerun, group, headers)}
         query["keep_outcome"] = keep_outcome or None
         data = self._codec.encode(task)
         with Submission(self.path, headers) as submission:
@@ -245,8 +237,8 @@ class TaskQueue(Handle, Generic[V]):
 
         If the handler returns, the task is completed, and the return value is ignored. If the handler raises
         an exception, the attempt fails, and the queue retries the task if it has attempts left. Raise `Retry`
-        to choose the delay, or `Dead` to fail the task permanently. If the handler calls `sys.exit`, the
-        attempt fails and the worker stops.
+        to choose the delay, `Postpone` to run the task later without using up an attempt, or `Dead` to fail
+        the task permanently. If the handler calls `sys.exit`, the attempt fails and the worker stops.
 
         On SIGTERM, the worker stops taking tasks, and this method returns once the running handlers finish.
         If the `grace` period elapses first, the unfinished tasks return to the queue without using up an
@@ -380,9 +372,12 @@ class TaskQueue(Handle, Generic[V]):
         """Cancels the task with the given `id`, even if it is in progress. The task isn't retried.
 
         A running handler loses the task, as it does at a time limit: an `async` handler is canceled, and
-        `Attempt.check` raises `Lost`. Its worker finds out within a third of its `session_timeout`, but the
-        cluster rejects the handler's fenced writes and its result immediately. The next task of its group
-        starts once the handler has stopped, or when the attempt would have timed out.
+        `Attempt.check` raises `Lost`. Its worker normally finds out within a round trip, and the cluster
+        rejects the handler's fenced writes and its result immediately.
+
+        The next task with the same group or key starts once the handler has stopped, or when the attempt
+        would have timed out. If the handler hangs, abort the task a second time, which lets the next task
+        start immediately.
 
         Returns:
             `True` if the task was canceled, or `False` if it is dead or not in the queue.
@@ -489,7 +484,8 @@ class TaskQueue(Handle, Generic[V]):
     def _task(self, found: Any) -> Task[V]:
         names = ("state", "attempts", "priority", "key", "group", "headers", "error")
         data = decoded(self._codec, found["data"], self.path)
-        return Task(int(found["id"]), data, **{name: found.get(name) for name in names})
+        tick = moment(found.get("tick_ms"))
+        return Task(int(found["id"]), data, tick=tick, **{name: found.get(name) for name in names})
 
 
 class TaskQueueWithin(Within, Generic[V]):
@@ -517,7 +513,9 @@ class TaskQueueWithin(Within, Generic[V]):
         Returns:
             A `Deferred` that provides the `Submitted` result after the commit.
         """
-        fields = timed("delay", milliseconds(delay or None)) | _options(priority, key, rerun, group, headers)
+        fields = timed("delay", milliseconds(delay or None)) | task_options(
+            priority, key, rerun, group, headers
+        )
         fields["value"] = self._codec.encode(task)
         with Submission(self._path, headers) as submission:
             result = self._defer(

@@ -42,7 +42,7 @@ _MAX_ADVANCE = 100_000
 A restore brings back old values with their old versions. It also makes the cluster's version jump to the
 current time in microseconds, which is much further than this.
 """
-_HELD = {"lock": "lock held", "leadership": "election held", "task": "tasks held"}
+_HELD = {"lock": "lock held", "leadership": "election held", "task": "tasks held", "shard": "shards held"}
 
 
 def timed(name: str, milliseconds: int | None) -> Part:
@@ -213,6 +213,8 @@ class Transaction:
         self._check_open()
         if effect["op"].startswith(("map ", "value ", "long ")):
             self._note_write(effect)
+        elif effect["op"].startswith("set "):
+            self._note_write(effect | {"key": effect["value"]} if "value" in effect else effect)
         self._effects.append(effect)
         return Deferred(self._results, len(self._effects) - 1, parse)
 
@@ -264,6 +266,19 @@ class Transaction:
                 for (name, place), row in zip(new.items(), reply.json["read"], strict=True):
                     self._rows[name] = self._note_read(kind, place, row)
         return [self._with_writes(self._rows[name], *name[1:]) for name in names]
+
+    def _contains(self, place: Part) -> bool:
+        """Returns whether the set at a place has its value, with this transaction's writes applied."""
+        name = ("set", place["path"], dumps(place["value"]))
+        with self._reading:
+            self._check_open()
+            if name not in self._rows:
+                [row] = (self._fetch([{"op": "set contains", **place}])).json["read"]
+                self._rows[name] = row["value"]
+                self._seen.append({"op": "set present" if row["value"] else "set absent", **place})
+        writes = self._writes.get(place["path"], {})
+        effect = writes.get(name[2]) or writes.get(None)
+        return bool(effect["op"] == "set add" if effect else self._rows[name])
 
     def _fetch(self, reads: list[Part]) -> Reply:
         """Returns results that belong to the same state as all earlier ones, or raises `Conflict`."""

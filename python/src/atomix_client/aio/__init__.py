@@ -8,9 +8,16 @@ from ._attempt import Attempt, AttemptWithin
 from ._client import Client
 from ._coordination import Election, Group, Lock, Membership, Semaphore
 from ._grant import Claim, Grant, Guard
+from ._ids import IdGenerator
 from ._map import Map, MapWithin
+from ._multimap import MultiMap, MultiMapWithin
+from ._queue import Queue, QueueWithin, Taken
 from ._rate_limiter import RateLimiter
 from ._rejoining import RejoiningMembership
+from ._schedules import RunningSchedule
+from ._set import Set, SetWithin
+from ._shard_member import Shard, ShardMember
+from ._shards import Shards
 from ._tasks import TaskQueue, TaskQueueWithin
 from ._topic import Topic, TopicWithin
 from ._transaction import Transaction
@@ -27,15 +34,27 @@ __all__ = [
     "Grant",
     "Group",
     "Guard",
+    "IdGenerator",
     "Lock",
     "Map",
     "MapWithin",
     "Membership",
+    "MultiMap",
+    "MultiMapWithin",
     "Number",
     "NumberWithin",
+    "Queue",
+    "QueueWithin",
     "RateLimiter",
     "RejoiningMembership",
+    "RunningSchedule",
     "Semaphore",
+    "Set",
+    "SetWithin",
+    "Shard",
+    "ShardMember",
+    "Shards",
+    "Taken",
     "TaskQueue",
     "TaskQueueWithin",
     "Topic",

@@ -30,7 +30,7 @@ class Grant:
     The client renews a grant in the background until you release it. A grant can still be *lost*, for example
     if the process is paused or disconnected for too long, or if an operator revokes the grant. You must then
     stop the work that depends on it, because another client may take over. The client learns of a
-    revocation at its next renewal, which is within a third of its `session_timeout`.
+    revocation no later than its next renewal, which is within a third of its `session_timeout`.
 
     When you use a grant as a context manager, it is released at the end of the block. If the grant was lost
     in the meantime, leaving the block raises `Lost`, unless the block is already raising an exception.
@@ -209,7 +209,7 @@ class Grant:
 
 
 class Guard(Grant):
-    """A `Grant` that has a fencing token: an exclusive lock, a leadership or a task in progress.
+    """A `Grant` that has a fencing token: an exclusive lock, a leadership, a shard or a task in progress.
 
     A holder can stall and then continue writing after another client has taken over. The cluster rejects such
     late writes from the code that runs under the guard, as described in `Grant`. Elsewhere, pass the guard to

@@ -46,7 +46,8 @@ async def send_write(link: Link, request: Request) -> Reply:
     protection: Protection = request.protection
     while True:
         try:
-            return await read(link, request)
+            with request.settling():
+                return await read(link, request)
         except AtomixError as error:
             if not (recovery := protection.recover(error)):
                 raise

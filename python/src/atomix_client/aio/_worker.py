@@ -12,10 +12,9 @@ from .._core.hanging import HangDetector
 from .._core.link import Link
 from .._core.loop import log, post
 from .._core.postponements import Postponements
-from .._core.quarantine import Quarantine
 from .._core.scopes import contained
 from .._errors import Lost, NotDone
-from .._records import Dead, Retry
+from .._records import Dead, Postpone, Retry
 from .._time import Duration, now, seconds
 from . import _bridge
 from ._attempt import Attempt
@@ -35,8 +34,9 @@ class Worker(Generic[V]):
     outages, and opens a new session if its session expires.
 
     A task that crashes its process also fails the other tasks that were running there. If a task was in
-    progress during two crashes in a row, it is suspected of causing them. A worker that receives such a task
-    takes no other until the task has finished, or for at most 30 seconds. This needs Atomix 0.3.0 or later.
+    progress during two crashes in a row, it is suspected of causing them. A client that receives such a task
+    gets no other from that queue until the attempt has ended, or for at most 30 seconds. This needs Atomix
+    0.3.0 or later.
     """
 
     def __init__(
@@ -63,7 +63,6 @@ class Worker(Generic[V]):
         self._attempts: set[Attempt[V]] = set()
         self._hangs = HangDetector()
         self._postponements = Postponements()
-        self._quarantine = Quarantine()
         self._is_stopping = False
         self._has_announced_stop = False
         self._deadline = math.inf
@@ -171,7 +170,6 @@ class Worker(Generic[V]):
                 self.stop()
 
     async def _take(self, attempt: Attempt[V]) -> bool:
-        attempt._holding.quarantine = self._quarantine
         try:
             return not self._is_stopping and await attempt._acquire(None)
         except NotDone as error:
@@ -193,6 +191,8 @@ class Worker(Generic[V]):
                 # effects.
                 _ = attempt.data
                 await self._call(attempt)
+        except Postpone as postponement:
+            log.debug("task %d at %s was postponed: %s", attempt.id, attempt.path, postponement)
         except Exception as error:
             is_unexpected = not isinstance(error, Retry | Dead | Lost)
             log.warning(

@@ -10,6 +10,7 @@
 //! | `caller` | What a caller does, and what it can expect from each response |
 //! | `rival` | The Rust client |
 //! | `model` | The checker |
+//! | `shards` | A separate simulation of shard members |
 //! | `absence` | Scripted tests in which a caller that is gone must not delay the others |
 
 mod absence;
@@ -17,6 +18,7 @@ mod caller;
 mod model;
 mod request;
 mod rival;
+mod shards;
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

@@ -28,6 +28,8 @@ pub(crate) struct Model {
     phase: Cell<Phase>,
     /// The activities that have succeeded since the faults.
     succeeded: RefCell<BTreeSet<(String, &'static str)>>,
+    /// The last time at which an owner worked on each shard.
+    worked: RefCell<BTreeMap<u32, Duration>>,
     uses: RefCell<Vec<Use>>,
     /// The sessions whose grants an operator may have revoked, or that it may have ended.
     pub(crate) targeted: RefCell<BTreeSet<u64>>,
@@ -72,6 +74,15 @@ impl Model {
     pub(crate) fn stalled(&self) -> Vec<(String, &'static str)> {
         let all = CALLERS.iter().flat_map(|caller| PATHS.map(|path| (caller.to_string(), path)));
         all.filter(|activity| !self.succeeded.borrow().contains(activity)).collect()
+    }
+
+    pub(crate) fn note_work(&self, shard: u32) {
+        self.worked.borrow_mut().insert(shard, now());
+    }
+
+    /// Returns whether a shard's owner has worked on it within the longest wait of a poll.
+    pub(crate) fn has_worked_on(&self, shard: u32) -> bool {
+        self.worked.borrow().get(&shard).is_some_and(|time| now() < *time + Duration::from_secs(3))
     }
 
     pub(crate) fn acquire(

@@ -10,7 +10,7 @@ use crate::caller::{ELECTION, LOCK, TASKS};
 use crate::model::{Model, Phase, WHOLE};
 
 /// Rate of the fastest clock.
-const FASTEST: f64 = 1.05;
+pub(crate) const FASTEST: f64 = 1.05;
 /// The patience of the queue. A paused worker exceeds it.
 const PATIENCE: Duration = Duration::from_secs(4);
 

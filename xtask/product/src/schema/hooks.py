@@ -17,6 +17,8 @@ import schemathesis
 URL = os.environ["ATOMIX_URL"]
 # The routes at which a session gets a grant.
 GRANTS = {"locks": "holder", "semaphores": "holder", "elections": "leader", "groups": "members"}
+# The operations with which a set or a multimap gets an element.
+ELEMENTS = {"sets": "set add", "multimaps": "multimap put"}
 # The kind of resource that a route of operators gets, if it is not a map.
 OPERATED = {"revoke": "locks", "participants": "locks", "session": "locks"}
 # Headers that fail a request, unless they name the present state.
@@ -53,6 +55,14 @@ def prepare(noun: str, aspect: str, method: str, path: str) -> dict[str, Any]:
         return {} if (method, aspect) == ("PUT", "entry") else {"key": "k"}
     if noun in ("values", "numbers"):
         call("PUT", f"{noun}/value/{path}", 1)
+    if noun in ELEMENTS:
+        element = {"value": 1} if noun == "sets" else {"key": 1, "value": 1}
+        call("POST", "transactions", {"then": [{"op": ELEMENTS[noun], "path": f"/{path}", **element}]})
+        return element
+    if aspect in ("schedule", "schedules"):
+        schedule = {"name": "n", "every_ms": 3_600_000}
+        call("POST", f"tasks/schedule/{path}", 1, **schedule)
+        return schedule
     if noun in GRANTS:
         permits = {"permits": 2} if noun == "semaphores" else {}
         if method == "PUT":
@@ -64,12 +74,22 @@ def prepare(noun: str, aspect: str, method: str, path: str) -> dict[str, Any]:
     kept = {"keep_outcome": "true"} if aspect == "outcome" else {}
     added = call("POST", f"queues/push/{path}" if noun == "queues" else f"tasks/submit/{path}", 1, **kept)
     named = {"id": added["id"]} if noun == "tasks" else {}
-    if aspect in ("done", "fail", "release", "extend", "revive", "discard"):
+    if aspect in ("done", "fail", "release", "postpone", "extend", "revive", "discard"):
         open_session()
         named["grant"] = call("POST", f"{noun}/take/{path}")["grant"]
     if aspect in ("revive", "discard"):
         call("POST", f"tasks/fail/{path}", {"retry": False}, grant=named["grant"])
     return named
+
+
+def prepare_shards(aspect: str, method: str, path: str) -> dict[str, Any]:
+    """Like `prepare`, for the routes of shards."""
+    if (method, aspect) == ("PUT", "members"):
+        return {}
+    open_session()
+    membership = call("PUT", f"shards/members/{path}", {"name": "hook", "layout": 1})
+    [shard] = call("POST", f"shards/poll/{path}")["shards"]
+    return {"grant": (membership if aspect == "members" else shard)["grant"]}
 
 
 def lead(case: Any, is_plain: bool) -> None:
@@ -81,7 +101,7 @@ def lead(case: Any, is_plain: bool) -> None:
         named["id"] = open_session() if aspect == "session" else None
         path = os.environ["SET_PATH"] if aspect == "sample" else path
     elif noun == "shards":
-        named, path = {}, os.environ["SHARDS_PATH"]
+        named = prepare_shards(aspect, case.method.upper(), path)
     else:
         named = prepare(noun, aspect, case.method.upper(), path)
     if "{path}" in operation.path:
@@ -89,6 +109,8 @@ def lead(case: Any, is_plain: bool) -> None:
     if is_plain:
         case.query = {each.name: case.query[each.name] for each in operation.query if each.is_required}
         case.headers = {each.name: f"plain-{path}" for each in operation.headers if each.is_required}
+        if noun == "shards" and case.method.upper() == "PUT":
+            case.body = {"name": "plain", "layout": 1} if aspect == "members" else 1
         if noun == "transactions":
             case.body = {"then": [{"op": "map put", "path": f"/{path}", "key": "k", "value": 1}]}
     elif next(numbers) % 3:

@@ -20,9 +20,8 @@ use crate::{python, server};
 const CHECKS: &str = "not_a_server_error,status_code_conformance,content_type_conformance,\
     response_headers_conformance,response_schema_conformance";
 
-/// A set and shards for the hooks, which can't create them over HTTP.
+/// A set that the hooks use for the routes of operators.
 const SET_PATH: &str = "schema/set";
-const SHARDS_PATH: &str = "schema/shards";
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
@@ -45,9 +44,7 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<End> {
     let mut lines = BufReader::new(cluster.stdout.take().ok_or("no standard output")?).lines();
     let export = lines.next_line().await?.unwrap_or_default();
     let servers = [export.trim_start_matches("export ATOMIX_CLUSTER=").into()];
-    for command in [format!("set add /{SET_PATH} 1"), format!("shards set /{SHARDS_PATH} --shards 4")] {
-        pass(server::atomix(&executable, &servers, &command).as_std_mut())?;
-    }
+    pass(server::atomix(&executable, &servers, &format!("set add /{SET_PATH} 1")).as_std_mut())?;
     let scratch = tempfile::tempdir()?;
     let counts = scratch.path().join("counts.json");
     let (seed, examples) = (arguments.server.seed.to_string(), arguments.examples.to_string());
@@ -62,7 +59,7 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<End> {
         .env("SCHEMATHESIS_HOOKS", root().join("xtask/product/src/schema/hooks.py"))
         .envs([("PYTHONDONTWRITEBYTECODE", "1"), ("no_proxy", "*"), ("ATOMIX_URL", &url)])
         .env("COUNTS", &counts)
-        .envs([("SET_PATH", SET_PATH), ("SHARDS_PATH", SHARDS_PATH)])
+        .env("SET_PATH", SET_PATH)
         .current_dir(&scratch)
         .kill_on_drop(true)
         .status()

@@ -168,7 +168,8 @@ Example:
 
 The task's worker stops it, as it does at a time limit, and the task isn't retried. This command
 doesn't wait for that. The task is listed as in progress, and holds up later tasks with the same
-group or key, until the worker confirms, the attempt times out or the worker's session ends.")]
+group or key, until the worker confirms, the attempt times out or the worker's session ends. If the
+worker hangs, abort the task a second time, which lets those tasks start immediately.")]
     Abort(ChosenTask),
     /// Ends a waiting task's delay or backoff, or exits with 1 if the task isn't waiting
     #[command(after_help = "\

@@ -272,7 +272,7 @@ fn the_stream_trait_yields_the_error_once_and_then_none() {
 }
 
 #[test]
-fn the_number_of_watches_is_limited() {
+fn the_number_of_listeneres_is_limited() {
     let loopback = bulk_loopback();
     let (ada, bob) = (loopback.session(), loopback.session());
     let adas = handle(&ada);

@@ -130,7 +130,8 @@ operations! {
         /// Removes a task that is waiting or in progress. Returns whether there was one.
         ///
         /// A task in progress loses its lease immediately, but remains in the queue until its worker sends
-        /// [`Done`], [`Fail`] or [`Leave`], its attempt times out, or the worker's session ends.
+        /// [`Done`], [`Fail`] or [`Leave`], its attempt times out, or the worker's session ends. Another
+        /// `Abort` that selects only this task also removes it.
         49: Abort(task: Selector) -> bool [frees],
         /// Ends the delay or backoff of a waiting task. Returns whether the task is waiting.
         50: RunNow(task: Selector) -> bool [without_data],

@@ -91,6 +91,10 @@ impl Reader {
     pub const ANY: Reader = Reader(0);
 }
 
+/// The longest time for which a worker gets no other task after it receives a [suspect](Ticket::is_suspect)
+/// one.
+pub(in crate::queue) const QUARANTINE: std::time::Duration = std::time::Duration::from_secs(30);
+
 /// The details of a task and its current attempt, which a worker receives in response to a
 /// [`Claim`](super::Claim).
 ///

@@ -3,13 +3,15 @@
 //!
 //! An *aborted* task was in progress when a user canceled it. Its lease is revoked, but the task keeps its
 //! owner, its key and its place in its group until the handler has stopped, so that the next task with the
-//! same key or group doesn't overlap with it.
+//! same key or group doesn't overlap with it. In case the handler hangs, a second abort removes the task.
 
 use std::time::Duration;
 
 use atomix_resource::grant::{Refusal, Verdict};
 use atomix_resource::parts::Deadlines;
-use atomix_resource::{Answer, Apply, Caller, CommandContext, Context, Index, QueryContext, TimerId};
+use atomix_resource::{
+    Answer, Apply, Caller, CommandContext, Context, Feature, Index, QueryContext, TimerId,
+};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
@@ -80,7 +82,17 @@ impl Queue {
 impl Apply<Abort> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Abort { task }: Abort) -> bool {
         self.extend();
-        self.select_all(&task).filter(|id| self.abort(cx, *id)).count() > 0
+        let selected = Vec::from_iter(self.select_all(&task));
+        // If the key also has a newer task, the user means that one, and the old handler must still finish.
+        if let [id] = selected[..]
+            && cx.is_on(Feature::LossNotices)
+            && let Some(&owner) = self.owners.get(&id)
+            && self.finish_abort(cx, owner)
+        {
+            self.serve(cx);
+            return true;
+        }
+        selected.into_iter().filter(|id| self.abort(cx, *id)).count() > 0
     }
 }
 

@@ -104,6 +104,7 @@ impl Queue {
             && (asks_once || !self.awaits_legacy_peer_attempt(cx, taker.session))
             && self.is_open(cx.time())
             && !cx.is_expelled(taker.session)
+            && !self.is_quarantined(cx, taker.session)
             && let Some(item) = self.deliver(cx, taker, claim)
         {
             return Verdict::Granted(Given::Item(item));
@@ -136,6 +137,7 @@ impl Queue {
             let claim = self.extension.claims.get(taker).copied();
             is_reachable(cx, taker)
                 && !self.is_throttled(taker.session, cx.time())
+                && !self.is_quarantined(cx, taker.session)
                 && !self.awaits_legacy_peer_attempt(cx, taker.session)
                 && self.next_for(cx, *taker, claim).is_some()
         })
@@ -213,7 +215,8 @@ impl Queue {
         let mut item = task.item.clone();
         if let Some(Lease { token, .. }) = lease {
             let is_last = self.has_no_attempt_left(&task);
-            let has_more = self.is_open(now) && self.next_for(cx, taker, claim).is_some();
+            let is_isolated = task.is_suspect() && cx.is_on(Feature::Quarantine);
+            let has_more = !is_isolated && self.is_open(now) && self.next_for(cx, taker, claim).is_some();
             let key = task.key().map(str::to_owned);
             let tick = task.tick();
             let ticket = Ticket {
@@ -228,6 +231,9 @@ impl Queue {
             };
             let waited = waited_ms(&task, now).filter(|_| cx.is_on(Feature::TaskControl));
             let encoded = match (task.extras().filter(|extras| !extras.is_empty()), waited) {
+                (extras, Some(waited)) if is_isolated => {
+                    postcard::to_allocvec(&(ticket, extras.unwrap_or(&Extras::default()), waited, true))
+                }
                 (extras, Some(waited)) => {
                     postcard::to_allocvec(&(ticket, extras.unwrap_or(&Extras::default()), waited))
                 }
@@ -237,6 +243,7 @@ impl Queue {
             item.value = encoded.expect("a ticket can be encoded").into();
         }
         self.in_hand.insert(id, task);
+        self.review_suspect(taker);
         Some(item)
     }
 
@@ -244,7 +251,7 @@ impl Queue {
     pub(super) fn standing(&self, request: Caller) -> Standing {
         let Some(grant) = self.grants.get(&request) else { return self.takers.standing(request) };
         if self.is_aborted(grant.task) {
-            return Standing::Gone;
+            return Standing::Aborted;
         }
         let (task, until) = match self.in_hand.get(&grant.task) {
             Some(task) => (Some(task), self.late.remaining(&request, ClusterTime::ZERO)),
@@ -281,6 +288,7 @@ impl Queue {
         self.late.clear(cx, &owner);
         let grant = self.grants.remove(&owner)?;
         self.owners.remove(&grant.task);
+        self.review_suspect(owner);
         if let Some(lease) = grant.lease {
             self.tokens.remove(&lease.token);
         }
@@ -339,6 +347,7 @@ impl Queue {
             return;
         };
         if let Some(mut task) = self.in_hand.remove(&id) {
+            self.review_suspect(owner);
             if cx.is_on(Feature::Evidence) {
                 self.note_failure(cx, owner.session, id, &task);
             } else {
@@ -372,6 +381,7 @@ impl Queue {
                 task.remove_last_error();
                 task.details.due = task.details.due.min(cx.time());
                 self.in_hand.insert(id, task);
+                self.review_suspect(owner);
                 Some(Duration::ZERO)
             }
             None => self.late.remaining(&owner, cx.time()),

@@ -106,9 +106,10 @@ impl Apply<Done> for Queue {
             return false;
         }
         let lease = self.grants.get(&owner).and_then(|grant| grant.lease);
+        let was_quarantined = self.is_quarantined(cx, owner.session);
         let Some((id, task)) = self.take_from(cx, owner) else { return false };
         let now = cx.time();
-        let ends_pause = self.is_throttled(owner.session, now);
+        let ends_pause = was_quarantined || self.is_throttled(owner.session, now);
         let run_time = lease.map(|lease| now.since(lease.since)).unwrap_or_default();
         self.health.note_success(owner.session, id, run_time);
         self.pacing.legacy.note_success(owner.session, now);

@@ -215,7 +215,9 @@ impl Queue {
     }
 
     fn can_receive(&self, cx: &Context<'_>, taker: &Caller) -> bool {
-        is_reachable(cx, taker) && !self.is_throttled(taker.session, cx.time())
+        is_reachable(cx, taker)
+            && !self.is_throttled(taker.session, cx.time())
+            && !self.is_quarantined(cx, taker.session)
     }
 }
 

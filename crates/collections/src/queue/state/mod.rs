@@ -31,6 +31,7 @@ mod measuring;
 mod outcomes;
 mod pacing;
 mod participants;
+mod quarantine;
 mod schedules;
 #[cfg(test)]
 mod search;
@@ -46,8 +47,8 @@ use atomix_resource::delegation::{Commands, Holdable};
 use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict};
 use atomix_resource::parts::{Deadlines, WaitQueue, Watchers};
 use atomix_resource::{
-    BadConfiguration, Caller, Context, Deletion, Feature, Hooks, Index, InstanceId, Operation, Participants,
-    Resource, Sequence, SessionId, Slice, TimerId,
+    BadConfiguration, Caller, ClusterTime, Context, Deletion, Feature, Hooks, Index, InstanceId, Operation,
+    Participants, Resource, Sequence, SessionId, Slice, TimerId,
 };
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -98,6 +99,9 @@ pub struct Queue {
     owners: OrdMap<Index, Caller>,
     /// The request that holds each valid fencing token. Invariant: derived from `grants` and `control`.
     tokens: OrdMap<Index, Caller>,
+    /// The owners of suspect tasks in progress, each with the latest end of its session's quarantine.
+    /// Invariant: derived from `grants` and `in_hand`.
+    suspects: OrdMap<Caller, ClusterTime>,
     /// The index of deduplication keys. Invariant: derived from `waiting` and `in_hand`.
     keys: TaskKeys,
     /// The index of task groups. Invariant: derived from `waiting` and `in_hand`.

@@ -61,14 +61,15 @@ impl Queue {
     }
 
     /// Returns the next time when a task that is being held back may become deliverable. This happens when
-    /// the rate limit allows another attempt, when a worker's pause ends, or when a last attempt is no longer
-    /// reserved for healthy workers.
+    /// the rate limit allows another attempt, when a worker's pause or quarantine ends, or when a last
+    /// attempt is no longer reserved for healthy workers.
     pub(super) fn next_opening(&self, cx: &Context<'_>) -> Option<ClusterTime> {
         let by_rate = self.settings.rate.map(|rate| self.pacing.rate_allows_at(rate));
         let by_workers = self.health.pause_ends().chain(self.pacing.legacy.pause_ends());
         by_rate
             .into_iter()
             .chain(by_workers)
+            .chain(self.quarantine_ends(cx))
             .chain(self.last_attempt_deadlines(cx))
             .filter(|time| *time > cx.time())
             .min()

@@ -311,6 +311,7 @@ impl<'de> Deserialize<'de> for Queue {
             .map(|(owner, (task, _))| (*owner, Grant { task: *task, lease: None, handed_out: None }));
         for (owner, grant) in takes.chain(leases) {
             queue.grant(owner, grant);
+            queue.review_suspect(owner);
         }
         if queue.grants.len() != queue.owners.len() {
             return Err(D::Error::custom("a task has two owners"));

@@ -138,14 +138,23 @@ impl Apply<Add> for Queue {
 }
 
 impl Apply<Acquit> for Queue {
-    fn apply(&mut self, _: &mut CommandContext<'_>, Acquit { attempts }: Acquit) {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Acquit { attempts }: Acquit) {
         self.extend();
+        let mut has_changed_suspects = false;
         for (id, attempt) in attempts.into_iter().take(BATCH_TASKS) {
             if let Some(task) = self.in_hand.get_mut(&id) {
+                let was_suspect = task.is_suspect();
                 task.additions_mut().survived = Some(attempt);
+                has_changed_suspects |= was_suspect != task.is_suspect();
+                if let Some(&owner) = self.owners.get(&id) {
+                    self.review_suspect(owner);
+                }
             } else {
                 self.waiting.change(id, |additions| additions.survived = Some(attempt));
             }
+        }
+        if has_changed_suspects && cx.is_on(Feature::Quarantine) {
+            self.serve(cx);
         }
     }
 }

@@ -29,7 +29,7 @@ fn submit_group(tasks: &Numbers) -> Index {
 
 #[test]
 fn l17_an_aborted_task_is_fenced_at_once_and_holds_up_its_group_until_its_attempt_ends() {
-    for ending in ["done", "fail", "give back", "patience", "time limit", "expiry", "close"] {
+    for ending in ["done", "fail", "give back", "patience", "time limit", "expiry", "close", "abort"] {
         let loopback = loopback();
         let settings = match ending {
             "patience" => defaults().patience(DAY),
@@ -41,7 +41,7 @@ fn l17_an_aborted_task_is_fenced_at_once_and_holds_up_its_group_until_its_attemp
         let id = submit_group(&other);
         let task = take(&worker).unwrap();
         assert!(!only(&other, TaskState::InHand).is_aborted);
-        assert_eq!([ready(other.abort(id)), ready(other.abort(id))], [Ok(true), Ok(true)]);
+        assert_eq!(ready(other.abort(id)), Ok(true));
         assert!(
             only(&other, TaskState::InHand).is_aborted && ready(other.get(id)).unwrap().unwrap().is_aborted
         );
@@ -63,10 +63,24 @@ fn l17_an_aborted_task_is_fenced_at_once_and_holds_up_its_group_until_its_attemp
             "give back" => assert_eq!(ready(task.give_back()), Ok(false)),
             "expiry" => loopback.expire(worker.handle().session().id()),
             "close" => loopback.close(worker.handle().session().id()),
+            "abort" => assert_eq!(ready(other.abort(id)), Ok(true)),
             _ => loopback.advance(MS),
         }
         assert!(ready(ready(next).unwrap().done()).unwrap(), "{ending}");
         assert_eq!(ready(other.counts()), Ok(TaskCounts::default()), "{ending}");
+    }
+}
+
+#[test]
+fn restarting_a_key_repeatedly_does_not_overlap_with_its_aborted_handler() {
+    let loopback = loopback();
+    let tasks = numbers(&loopback, defaults());
+    ready(tasks.submit_with(&0, TaskOptions::new().key("k"))).unwrap();
+    let _running = take(&tasks).unwrap();
+    for restart in 1..4 {
+        assert_eq!(ready(tasks.abort_by_key("k")), Ok(true));
+        ready(tasks.submit_with(&restart, TaskOptions::new().key("k"))).unwrap();
+        assert!(take(&tasks).is_none());
     }
 }
 

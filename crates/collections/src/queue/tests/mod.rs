@@ -10,6 +10,7 @@ mod last_attempts;
 mod measuring;
 mod outcomes;
 mod pacing;
+mod quarantine;
 mod rejected;
 mod released;
 mod task_model;

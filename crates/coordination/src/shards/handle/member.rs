@@ -188,7 +188,9 @@ impl ShardMember {
         self.stop_timeout.is_some()
     }
 
-    fn join_command(&self) -> Result<JoinWith, ShardsError> {
+    /// Checks the settings, and returns the command that joins with them.
+    #[doc(hidden)]
+    pub fn join_command(&self) -> Result<JoinWith, ShardsError> {
         [&self.name].into_iter().chain(&self.release).try_for_each(|name| check_name(name))?;
         let data = self.data.clone()?;
         if data.len() > DATA_BYTES {

@@ -20,6 +20,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
+use atomix_resource::idempotency::{Keyable, KeyedRequest};
 use atomix_resource::text::brief;
 use atomix_resource::{
     Bytes, Consistency, Handle, ResourceError, ResourceHandle, Session, Sharing, View, open, open_checked,
@@ -241,6 +242,12 @@ async fn compare(handle: Handle<Shards>, wanted: Option<Layout>) -> Result<(), R
     }
     let path = handle.path().into();
     Err(ResourceError::OtherConfiguration { path, wanted: brief(wanted), found: brief(found) })
+}
+
+impl<M> Keyable for DistributedShards<M> {
+    fn keyed(&self, request: &KeyedRequest) -> Self {
+        Self::from_handle(self.handle.keyed(request))
+    }
 }
 
 impl<M> Clone for DistributedShards<M> {

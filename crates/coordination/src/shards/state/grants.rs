@@ -11,11 +11,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict};
-use atomix_resource::{Apply, Caller, CommandContext, Context, Index, SessionId};
+use atomix_resource::{Apply, Caller, CommandContext, Context, Feature, Index, SessionId};
 
 use super::{Grant, MemberId, Shards, of_session};
 use crate::shards::layout::ShardId;
-use crate::shards::op::{Claim, Key, Release, Row, ShardsEvent};
+use crate::shards::op::{Claim, Key, Release, Row, SESSION_PROCESS, ShardsEvent};
 
 /// The extra time, beyond its stop timeout, that a process gets to release a shard. This allows time for the
 /// request to reach the process, and for the release to reach the cluster.
@@ -181,12 +181,15 @@ impl Apply<Claim> for Shards {
         Claim { process, shard }: Claim,
     ) -> Verdict<Option<u32>> {
         let claim = cx.caller();
-        let process = Caller { sequence: process, ..claim };
-        let rightful = self.intended_holder(&shard).filter(|(_, rightful)| *rightful == process);
+        let is_for_session = process == SESSION_PROCESS && cx.is_on(Feature::HttpShards);
+        let rightful = self.intended_holder(&shard).filter(|(_, rightful)| {
+            *rightful == Caller { sequence: process, ..claim }
+                || (is_for_session && rightful.session == claim.session)
+        });
         let is_free = !self.grants.contains_key(&shard);
         // Don't grant a shard to a session that is being ended by force, because nobody would work on the
         // shard until that session expires.
-        let Some((member, _)) = rightful.filter(|_| is_free && !cx.is_expelled(claim.session)) else {
+        let Some((member, process)) = rightful.filter(|_| is_free && !cx.is_expelled(claim.session)) else {
             return Verdict::Refused(Refusal::Held);
         };
         let token = cx.grant_token();

@@ -40,7 +40,7 @@ const CRASH_TEST_MOVES: usize = 8;
 /// failures are reviewed in batches.
 const REVIEW_DELAY: Duration = Duration::from_secs(1);
 /// The maximum length of a handler's error message, in bytes. Longer messages are truncated.
-pub(in crate::shards) const ERROR_BYTES: usize = 200;
+pub const ERROR_BYTES: usize = 200;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Health {

@@ -13,6 +13,7 @@
 //! | `health` | Tests a failing shard on another member, and lends it to that member if it works there |
 //! | `newcomers` | Detects crash loops, and makes new members wait during them |
 //! | `releases` | Detects deployments, and limits how long they keep a member from its share |
+//! | `delegated` | Describes memberships and shards to the sessions of HTTP callers |
 //! | `legacy` | Keeps the rules of 0.1.6 and older for the log entries of those versions |
 //! | `reports` | Responds to queries, and provides the table of owners that watchers copy |
 //!
@@ -23,6 +24,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod balance;
+mod delegated;
 mod grants;
 mod health;
 mod legacy;
@@ -43,7 +45,7 @@ use atomix_resource::{
 use imbl::OrdMap;
 use serde::{Deserialize, Deserializer, Serialize};
 
-pub(super) use self::health::ERROR_BYTES;
+pub use self::health::ERROR_BYTES;
 use self::health::Health;
 use super::layout::{Layout, ShardId};
 use super::op::{
@@ -225,6 +227,8 @@ impl Resource for Shards {
         leader_changed: Some(Self::leader_changed),
         revoke_one: Some(Self::revoke_one),
         is_revoked: Some(Self::is_revoked),
+        holdable: Some(Self::HOLDABLE),
+        offers: Some(Self::offers),
         ..Hooks::NONE
     };
     type Operations = ShardsOperations;

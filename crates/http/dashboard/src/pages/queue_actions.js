@@ -88,9 +88,11 @@ export function askToAbort(path, task) {
   confirm({
     title: `Cancel running task ${task.id}?`,
     subject: subject(path, task),
-    consequence:
-      "The worker is told to stop, and its fenced writes are rejected. The task isn't retried, and " +
-      "whatever the worker has already done isn't undone.",
+    consequence: task.aborted
+      ? "The task was already canceled, but its worker hasn't stopped yet. Canceling it again lets the " +
+        "next task with the same group or key start, even though the worker may still be running."
+      : "The worker is told to stop, and its fenced writes are rejected. The task isn't retried, and " +
+        "whatever the worker has already done isn't undone.",
     verb: "Cancel task",
     dismissal: "Keep task",
     run: post("abort", path, { id: task.id }, `Task ${task.id} canceled.`),

@@ -21,6 +21,7 @@ import {
 import {
   clientCell,
   clientFacts,
+  isGateway,
   isHttpCaller,
   participantTable,
   reported,
@@ -96,19 +97,32 @@ function stateOf({ ending, own, silence_ms, timeout_ms }) {
   return own ? badge("this dashboard") : badge("connected", "good");
 }
 
-/** @param {Session} session */
-function endButton({ session, client, timeout_ms, ending, own }) {
-  if (ending || own) return null;
-  const consequence = isHttpCaller(client)
+/**
+ * @param {Client} client
+ * @param {number} timeout_ms
+ */
+function consequenceOfClosing(client, timeout_ms) {
+  if (isGateway(client)) {
+    return (
+      "This session belongs to a gateway, and only carries the requests of HTTP clients. Closing it doesn't stop " +
+      "those clients or release their locks, because the gateway opens a new session."
+    );
+  }
+  return isHttpCaller(client)
     ? "The client uses HTTP, so it may keep working until it next renews its session. Its locks and other " +
       "resources are therefore released only when their validity period ends. The client can open a new session."
     : `A connected client is notified immediately. Its locks and other resources are released after ${duration(timeout_ms)}, ` +
       "because an unreachable client may still be using them. A client with session recovery opens a new session.";
+}
+
+/** @param {Session} session */
+function endButton({ session, client, timeout_ms, ending, own }) {
+  if (ending || own) return null;
   const ask = () =>
     confirm({
       title: `Close session ${session}?`,
       subject: clientFacts(client),
-      consequence,
+      consequence: consequenceOfClosing(client, timeout_ms),
       verb: "Close session",
       dismissal: "Keep session",
       run: async () => {

@@ -67,6 +67,14 @@ export function isHttpCaller({ reported }) {
   return !reported?.version && /^HTTP($|: | from )/.test(String(reported?.label));
 }
 
+/**
+ * Returns whether the session is a gateway's own, which only carries the requests of HTTP clients.
+ * @param {Client} client
+ */
+export function isGateway({ reported }) {
+  return !reported?.version && /^HTTP (gateway|dashboard)/.test(String(reported?.label));
+}
+
 /** @param {Participant} participant */
 function isRevocable({ role, kind, token, revoked }) {
   return role === "holder" && REVOCABLE.has(kind) && token !== null && !revoked;

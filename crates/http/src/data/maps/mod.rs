@@ -1,7 +1,10 @@
-//! Routes for individual map entries.
+//! Routes for individual map entries. Sets and multimaps are stored as maps, so their routes are here too.
 
 mod batches;
+mod elements;
+mod multimaps;
 mod ranges;
+mod sets;
 mod spelling;
 mod watch;
 
@@ -28,7 +31,8 @@ type Map = DistributedMap<Any, Any>;
 
 pub(super) fn routes() -> Routes {
     let entries = Routes::new().routes(routes!(get_entry, put_entry, remove_entry));
-    entries.routes(routes!(get_entry_ttl, set_entry_ttl)).merge(ranges::routes())
+    let maps = entries.routes(routes!(get_entry_ttl, set_entry_ttl)).merge(ranges::routes());
+    maps.merge(sets::routes()).merge(multimaps::routes())
 }
 
 #[derive(Deserialize, IntoParams)]

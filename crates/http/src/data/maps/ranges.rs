@@ -22,7 +22,7 @@ use crate::request::{At, Params};
 const PAGE_ENTRIES: u64 = 100;
 const MAX_PAGE_ENTRIES: u64 = 10_000;
 /// A page ends as soon as its entries reach this many bytes of JSON.
-const PAGE_BYTES: usize = 1 << 20;
+pub(super) const PAGE_BYTES: usize = 1 << 20;
 
 pub(super) fn routes() -> Routes {
     Routes::new().routes(routes!(list_entries, clear_map)).merge(super::watch::routes())
@@ -107,16 +107,16 @@ fn bounds_of(prefix: &str) -> Bounds {
 
 /// Page cursors. A cursor is the page's last key in its stored encoding, written in hexadecimal. JSON
 /// wouldn't work, because different keys can have the same JSON.
-mod cursor {
+pub(super) mod cursor {
     use atomix::resource::encoding::{Any, decode_value, encode_value};
 
     use crate::problem::{Problem, Result};
 
-    pub(super) fn encode(key: &Any) -> Result<String> {
+    pub(crate) fn encode(key: &Any) -> Result<String> {
         Ok(encode_value(key)?.iter().map(|byte| format!("{byte:02x}")).collect())
     }
 
-    pub(super) fn decode(text: &str) -> Result<Any> {
+    pub(crate) fn decode(text: &str) -> Result<Any> {
         let byte = |digits| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
         let bytes: Option<Vec<u8>> = text.as_bytes().chunks(2).map(byte).collect();
         let key = bytes.and_then(|bytes| decode_value(&bytes).ok());
@@ -124,6 +124,15 @@ mod cursor {
             Problem::malformed("`page` is invalid: pass the `next` value from the previous page")
         })
     }
+}
+
+/// Validates the `limit` parameter, or returns its default.
+pub(super) fn page_limit(limit: Option<u64>) -> Result<u64> {
+    let limit = limit.unwrap_or(PAGE_ENTRIES);
+    if !(1..=MAX_PAGE_ENTRIES).contains(&limit) {
+        return Err(Problem::malformed(format!("`limit` must be between 1 and {MAX_PAGE_ENTRIES}")));
+    }
+    Ok(limit)
 }
 
 /// Returns a page of entries.
@@ -135,10 +144,7 @@ mod cursor {
         body = EntryPage),
 ))]
 async fn list_entries(caller: Caller, At(path): At, Params(range): Params<Range>) -> Result<Json<EntryPage>> {
-    let limit = range.limit.unwrap_or(PAGE_ENTRIES);
-    if !(1..=MAX_PAGE_ENTRIES).contains(&limit) {
-        return Err(Problem::malformed(format!("`limit` must be between 1 and {MAX_PAGE_ENTRIES}")));
-    }
+    let limit = page_limit(range.limit)?;
     let bounds = range.bounds()?;
     let read = |map: Map| read_page(map, &range, bounds.clone(), limit);
     let mut page = caller.find(&path, read).await?.unwrap_or_default();

@@ -23,7 +23,7 @@ use crate::request::json::Data;
 use crate::request::{At, Params};
 
 /// How many changes the gateway buffers for one reader with `sync=true`, before that reader gets a gap.
-const SYNC_QUEUE: usize = 8_192;
+pub(super) const SYNC_QUEUE: usize = 8_192;
 
 pub(super) fn routes() -> Routes {
     Routes::new().routes(routes!(watch_map))
@@ -73,7 +73,7 @@ fn event_of(change: MapChange<Any, Any>) -> Result<Event> {
     Event::new(name, &Change { key, value, old, version: version.index().0 })
 }
 
-fn sync_event(item: Result<SyncItem<MapChange<Any, Any>>, WatchEnd>) -> Result<Event> {
+pub(super) fn sync_event(item: Result<SyncItem<MapChange<Any, Any>>, WatchEnd>) -> Result<Event> {
     match item {
         Ok(SyncItem::Restart) => Event::new("gap", &json!({})),
         Ok(SyncItem::Change(change)) => event_of(change),

@@ -42,7 +42,8 @@ struct TransactionResult {
     #[schema(required)]
     version: Option<u64>,
     /// The results of the `read` operations, which see the state before the transaction's writes. In a
-    /// replayed response, this is `null` if the results were larger than 256 KiB.
+    /// replayed response, this is `null` if the results were larger than 256 KiB, or were dropped to make
+    /// space.
     #[schema(required, value_type = Option<Vec<Data>>)]
     read: Option<Box<RawValue>>,
     #[schema(value_type = Vec<Data>)]

@@ -49,7 +49,7 @@ fn part(form: &Form) -> ObjectBuilder {
         part = part.property(name, field(form.name, name));
         let names_a_task = form.name.starts_with("tasks") && ["key", "id"].contains(&name);
         if !names_a_task
-            && !["ttl", "keep_ttl", "delay", "priority", "prefix", "rerun", "group", "headers"]
+            && !["ttl", "keep_ttl", "renew", "delay", "priority", "prefix", "rerun", "group", "headers"]
                 .contains(&name)
         {
             part = part.required(name);
@@ -76,6 +76,9 @@ fn field(operation: &str, name: &str) -> ObjectBuilder {
         "prefix" => of_type(Type::String),
         "keep_ttl" => of_type(Type::Boolean).description(Some(
             "Keeps the expiration time of an existing value, in which case `ttl` only applies to a new one.",
+        )),
+        "renew" => of_type(Type::Boolean).description(Some(
+            "Applies `ttl` even if the value is already present. By default, it keeps its expiration time.",
         )),
         "rerun" => of_type(Type::Boolean),
         "headers" => of_type(Type::Object).additional_properties(Some(of_type(Type::String))),

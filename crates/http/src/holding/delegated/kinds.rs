@@ -10,13 +10,13 @@ use atomix::coordination::semaphore::{self, Semaphore};
 use atomix::coordination::{GroupError, LockError};
 use atomix::queue::op::{self as queue, Assignment, Reader, Retry};
 use atomix::queue::{Queue, QueueError, Returned};
-use atomix::resource::delegation::{Ask, Call, Name, Promise, REQUEST, digest, reply_of};
+use atomix::resource::delegation::{Ask, Call, Loss, Name, Promise, REQUEST, digest, reply_of};
 use atomix::resource::encoding::{Any, decode_postcard, encode_value};
 use atomix::resource::grant::{Denied, Refusal, Verdict, Wait};
 use atomix::resource::{Bytes, Operation, Resource};
 use atomix::{FencingToken, ResourceError};
 
-use crate::holding::grant::{Ending, Grant, Kind, Wanted};
+use crate::holding::grant::{Cause, Ending, Grant, Kind, LostGrant, Wanted};
 use crate::json::TaskNumber;
 use crate::problem::{Code, Problem, Result};
 
@@ -53,7 +53,12 @@ fn encoded(data: &Any) -> Result<Bytes> {
 
 impl Request {
     /// Creates a request that uses the `leave` command both to cancel the request and to release the grant.
-    fn new<R: Resource>(name: Name, request: Call, leave: Call, refusal: fn(&Bytes) -> Result<()>) -> Self {
+    pub(super) fn new<R: Resource>(
+        name: Name,
+        request: Call,
+        leave: Call,
+        refusal: fn(&Bytes) -> Result<()>,
+    ) -> Self {
         let ask = Ask {
             name,
             terms: digest(&[]),
@@ -82,7 +87,7 @@ impl Request {
     }
 
     /// Sets the parameters that must be the same when the caller repeats the request.
-    fn with_terms(mut self, terms: &[&[u8]]) -> Self {
+    pub(super) fn with_terms(mut self, terms: &[&[u8]]) -> Self {
         self.ask.terms = digest(terms);
         self
     }
@@ -104,6 +109,7 @@ impl Request {
             }
             Wanted::Leadership { data } => Request::candidacy(name, data.as_ref())?,
             Wanted::Membership { id, data } => Request::membership(name, id.clone(), encoded(data)?),
+            Wanted::ShardMember { join } => Request::shard_member(name, join),
             Wanted::Item { .. } => {
                 let mut take = Request::taking(name, &queue::Take { wait });
                 take.ask.release = Call::of(&queue::Leave { request, because: Returned::Failed });
@@ -176,6 +182,18 @@ pub(super) fn kind_of(name: &Name) -> Option<Kind> {
     Kind::ALL.get(usize::from(name.kind)).copied()
 }
 
+/// Describes a loss to the caller, or returns `None` if only a newer version knows its kind of grant.
+pub(super) fn describe_loss(Loss { number, name, is_revoked }: Loss) -> Option<LostGrant> {
+    let cause = if is_revoked { Cause::Revoked } else { Cause::Withdrawn };
+    Some(LostGrant {
+        grant: number,
+        kind: kind_of(&name)?,
+        path: name.path,
+        cause,
+        idempotency_key: name.key,
+    })
+}
+
 /// Converts the cluster's `Promise` into the `Grant` that the caller receives, leaving `valid_for_ms` and
 /// `data` unset.
 pub(super) fn describe(kind: Kind, promise: &Promise) -> Result<Grant> {
@@ -185,6 +203,9 @@ pub(super) fn describe(kind: Kind, promise: &Promise) -> Result<Grant> {
         Grant { idempotency_key: name.key.clone(), ..Grant::new(*number, kind, &name.path, fence) };
     if kind == Kind::Membership {
         grant.member = Some(String::from_utf8_lossy(details).into());
+    }
+    if kind == Kind::Shard {
+        return super::shards::describe(grant, details);
     }
     if kind.is_taken() {
         let Assignment { id, attempt, is_last, key, extras } =

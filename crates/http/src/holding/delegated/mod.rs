@@ -7,21 +7,23 @@ mod acquiring;
 mod id;
 mod kinds;
 mod legacy;
+mod listening;
+mod shards;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use atomix::queue::Queue;
 use atomix::queue::op::{Done, Extend};
-use atomix::queue::{Queue, Returned};
 use atomix::resource::LocalTime;
 use atomix::resource::delegation::{
-    self, Action, Answer, Call, Command, Loss, Origin, Promise, REQUEST, Shortage, Terms, reply_of,
+    self, Action, Answer, Call, Command, Origin, Promise, REQUEST, Shortage, Terms, reply_of,
 };
 use atomix::{Index, ResourceError, Session, SessionState};
 use tokio::time::timeout;
 
 use self::id::Id;
-use super::grant::{Cause, Ending, Grant, Kind, LostGrant, Renewal, shorten_for_drift};
+use super::grant::{Ending, Grant, Kind, Renewal, shorten_for_drift};
 use super::opening::{Connection, Opened};
 use super::refusals;
 use super::rejection::Rejection;
@@ -150,14 +152,10 @@ impl SessionRequest {
             return Err(unexpected());
         };
         let known = grants.iter().filter_map(|promise| Some((kinds::kind_of(&promise.name)?, promise)));
-        let lost = lost.into_iter().filter_map(|Loss { number, name, is_revoked }| {
-            let cause = if is_revoked { Cause::Revoked } else { Cause::Withdrawn };
-            Some(LostGrant { grant: number, kind: kinds::kind_of(&name)?, path: name.path, cause })
-        });
         Ok(Renewal {
             valid_for_ms: contact.validity(sent, valid_ms)?,
             grants: known.map(|(kind, promise)| contact.grant(kind, promise, sent)).collect::<Result<_>>()?,
-            lost: lost.collect(),
+            lost: lost.into_iter().filter_map(kinds::describe_loss).collect(),
         })
     }
 
@@ -221,20 +219,6 @@ impl SessionRequest {
         let ask = |tasks: TaskQueue| async move { Ok(tasks.waited_ms(token).await?) };
         let asking = async { self.caller.client().await?.find(path, ask).await };
         timeout(LIMIT, asking).await.ok()?.ok()??
-    }
-
-    /// Returns whether a task's last two attempts ended with their sessions. A promise doesn't carry the
-    /// queue's own suspicion, so this reads the task's errors. It gives up instead of failing.
-    pub(super) async fn is_suspect(&self, path: &str, task: Index, attempt: u32) -> Option<bool> {
-        const LIMIT: Duration = Duration::from_secs(1);
-        if attempt <= 2 {
-            return Some(false);
-        }
-        let ask = |tasks: TaskQueue| async move { Ok(tasks.get(task).await?) };
-        let asking = async { self.caller.client().await?.find(path, ask).await };
-        let errors = timeout(LIMIT, asking).await.ok()?.ok()???.errors;
-        let last_two = errors.last_chunk::<2>();
-        Some(last_two.is_some_and(|errors| errors.iter().all(|error| error.reason == Returned::SessionEnded)))
     }
 
     /// Extends a task's visibility timeout.

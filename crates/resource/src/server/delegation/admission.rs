@@ -31,12 +31,12 @@ impl Registry {
             may(kind.map_or(Right::Read, |kind| kind.right), &name.path)
         };
         match action {
-            Action::Renew => may_go_on(),
+            Action::Renew | Action::Listen(_) => may_go_on(),
             Action::Ask(ask, _) | Action::Contend(ask, _) => {
                 let kind = self.kinds.get(ask.resource_kind.as_str());
                 may(kind.map_or(Right::Write, |kind| kind.right), &ask.name.path) && may_go_on()
             }
-            Action::Resume(name, ..) => may_call(name, None) && may_go_on(),
+            Action::Resume(name, ..) | Action::Watch(name, _) => may_call(name, None) && may_go_on(),
             Action::Extend(name, _, call) => may_call(name, Some(call.number)) && may_go_on(),
             Action::End { name, call: Some(call), .. } => may_call(name, Some(call.number)),
             Action::Close | Action::Abandon(..) | Action::Withdraw(_) | Action::End { call: None, .. } => {

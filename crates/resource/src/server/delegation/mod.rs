@@ -13,13 +13,17 @@
 //! |---|---|
 //! | `session`, `table` | Hold the replicated state. |
 //! | `agent` | Calls resources on behalf of one session. |
+//! | `notices` | Tells callers about losses. |
+//! | `stalls` | Postpones deadlines after the leader stalled. |
 //! | `admission` | Checks a command before the leader logs it. |
 //! | `legacy` | Preserves the rules for log entries from older releases. |
 
 mod admission;
 mod agent;
 mod legacy;
+mod notices;
 mod session;
+mod stalls;
 pub(crate) mod table;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -147,7 +151,7 @@ impl Registry {
         act: impl FnOnce(&mut Agent<'_, '_>) -> T,
     ) -> Option<T> {
         let mut session = self.state.delegations.take(id)?;
-        let result = act(&mut Agent { registry: self, cx, id, session: &mut session });
+        let result = Agent { registry: self, cx, id, session: &mut session }.noticing_losses(act);
         self.state.delegations.put(id, session);
         Some(result)
     }
@@ -182,6 +186,7 @@ impl Registry {
     pub(crate) fn postpone_delegations(&mut self, cx: &mut EntryContext<'_>) {
         let postpone =
             if self.is_on(cx, Feature::AbsentCallers) { Delegate::postpone } else { legacy::postpone };
+        self.state.delegations.excuse_stall(cx.time());
         self.state.delegations.postpone_deadlines(cx, postpone);
     }
 
@@ -191,6 +196,7 @@ impl Registry {
         if let Some(mut session) = self.state.delegations.take(id) {
             Agent { registry: self, cx, id, session: &mut session }.end_holdings_before_cleanup();
             self.state.delegations.note_absences(id, &session);
+            self.state.delegations.listeners.wake(cx, id);
             self.state.delegations.set_timer(cx);
         }
     }
@@ -210,7 +216,10 @@ impl Registry {
             addresses.entry(session).or_default().push(address);
         }
         for (id, addresses) in addresses {
-            self.with_agent(cx, id, |agent| addresses.into_iter().for_each(|address| agent.follow(address)));
+            self.with_agent(cx, id, |agent| {
+                addresses.into_iter().for_each(|address| agent.follow(address));
+                agent.wake_watchers();
+            });
             self.state.delegations.set_timer(cx);
         }
     }

@@ -23,7 +23,7 @@ pub(super) const LEADER_CHANGE_GRACE: Duration = limits::SESSION_TIMEOUT;
 const REMEMBERED: usize = 1_024;
 /// The maximum number of concurrent polls for one request. Beyond that, the oldest poll is dropped. A dropped
 /// poll gets no wake-up event, so its gateway learns the result only when it resumes the poll.
-const MAX_POLLS: usize = 8;
+pub(super) const MAX_POLLS: usize = 8;
 /// The memory of one holding in its session and in the registry's tables of instances, without its path.
 const HOLDING_MEMORY: usize = 768;
 /// The unused part of the first tree node for a session's holdings, which has space for eleven.
@@ -43,7 +43,7 @@ pub(super) struct Delegate {
     /// rely on a grant for more than `promise_ms` after this time.
     pub(super) last_request: ClusterTime,
     /// The session stays open until at least this time, even without requests. The time is extended after a
-    /// leader change, and when a poll is dropped because its gateway didn't resume it.
+    /// leader change or a stall, and when a poll is dropped because its gateway didn't resume it.
     pub(super) kept_until: ClusterTime,
     /// Whether the session rejects all requests except `Close`. Such a session stays open only for as long as
     /// the caller may still be relying on its grants.
@@ -79,13 +79,14 @@ pub(super) enum Stage {
     Promised(Promised),
 }
 
-/// The snapshot format of [`Stage`]. The released format of [`Asked`] can't gain a field, so `has_returned`
-/// is stored as a separate variant.
+/// The snapshot format of [`Stage`]. The released formats can't gain a field, so `has_returned` and
+/// `watchers` are stored in separate variants.
 #[derive(Serialize, Deserialize)]
 enum StoredStage {
     Asked(Asked),
     Promised(Promised),
     Returned(Asked),
+    Watched(Vec<PollId>, Promised),
 }
 
 impl From<Stage> for StoredStage {
@@ -93,7 +94,8 @@ impl From<Stage> for StoredStage {
         match stage {
             Stage::Asked(asked) if asked.has_returned => StoredStage::Returned(asked),
             Stage::Asked(asked) => StoredStage::Asked(asked),
-            Stage::Promised(promised) => StoredStage::Promised(promised),
+            Stage::Promised(promised) if promised.watchers.is_empty() => StoredStage::Promised(promised),
+            Stage::Promised(promised) => StoredStage::Watched(promised.watchers.clone(), promised),
         }
     }
 }
@@ -104,6 +106,7 @@ impl From<StoredStage> for Stage {
             StoredStage::Asked(asked) => Stage::Asked(asked),
             StoredStage::Promised(promised) => Stage::Promised(promised),
             StoredStage::Returned(asked) => Stage::Asked(Asked { has_returned: true, ..asked }),
+            StoredStage::Watched(watchers, promised) => Stage::Promised(Promised { watchers, ..promised }),
         }
     }
 }
@@ -136,6 +139,10 @@ pub(super) struct Promised {
     /// The size of this grant in a renewal response, in bytes.
     pub(super) bytes: u64,
     pub(super) loss: Option<Lost>,
+    /// The polls to wake at the session's next event. This is always empty until the `(0.3.0 http shards)`
+    /// feature is enabled.
+    #[serde(skip)]
+    pub(super) watchers: Vec<PollId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -351,11 +358,12 @@ impl Holding {
         }
     }
 
-    /// Sends an event to each gateway that is polling for this request, which tells the gateway to resume its
-    /// poll.
+    /// Sends an event to each gateway that is polling for this request or watching this grant, which tells
+    /// the gateway to resume its poll.
     pub(super) fn wake(&self, cx: &mut EntryContext<'_>) {
-        let polls = self.asked().into_iter().flat_map(|asked| &asked.polls);
-        let to = Vec::from_iter(polls.map(|(PollId(gateway, number), _)| (*gateway, wake_address(*number))));
+        let polls = self.asked().into_iter().flat_map(|asked| &asked.polls).map(|(poll, _)| poll);
+        let polls = polls.chain(self.promised().into_iter().flat_map(|promised| &promised.watchers));
+        let to = Vec::from_iter(polls.map(|PollId(gateway, number)| (*gateway, wake_address(*number))));
         if !to.is_empty() {
             cx.publish(to, Bytes::new());
         }

@@ -5,12 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_protocol::client::EndReason;
+use atomix_protocol::feature::Feature;
 use atomix_protocol::{ClusterTime, InstanceId, SessionId};
 use atomix_session::{Context as EntryContext, TimerId};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::notices::Listeners;
 use super::session::Delegate;
+use super::stalls::{self, Stall};
 use crate::state::context::Caller;
 use crate::state::delegation::Absence;
 use crate::state::ordered::Ordered;
@@ -38,6 +41,10 @@ pub(crate) struct Delegations {
     memory: u64,
     /// The session to end in the current log entry. `None` between entries.
     ending: Option<(SessionId, EndReason)>,
+    pub(crate) listeners: Listeners,
+    /// The time of the last log entry that the table handled. `None` if there is no session, and until the
+    /// `(0.3.0 loss notices)` feature is enabled.
+    pub(crate) last_seen: Option<ClusterTime>,
 }
 
 impl Delegations {
@@ -129,12 +136,28 @@ impl Delegations {
 
     /// Sets the timer to the earliest deadline, or cancels it if there is none.
     pub(super) fn set_timer(&mut self, cx: &mut EntryContext<'_>) {
-        let due = self.deadlines.get_min().map(|(due, _)| *due);
+        let mut due = self.deadlines.get_min().map(|(due, _)| *due);
+        if cx.level(Feature::LossNotices.name()) > 0 {
+            self.last_seen = due.and(self.last_seen.max(Some(cx.time())));
+            due = due.map(|due| stalls::next_check(cx.time(), due));
+        }
         if due != self.timer.map(|(_, deadline)| deadline) {
             if let Some((timer, _)) = self.timer {
                 cx.timers().cancel(timer);
             }
             self.timer = due.map(|due| (cx.timers().set(due), due));
+        }
+    }
+
+    /// Postpones the nearest deadlines if the table's timer is late. You must call this before anything else
+    /// in the log entry changes the table.
+    pub(crate) fn excuse_stall(&mut self, now: ClusterTime) {
+        let (Some(last_seen), Some((_, check))) = (self.last_seen, self.timer) else { return };
+        let Some(stall) = Stall::detect(last_seen, check, now) else { return };
+        self.last_seen = Some(now);
+        let near = self.deadlines.iter().take_while(|(due, _)| *due < stall.horizon());
+        for session in Vec::from_iter(near.map(|(_, session)| *session)) {
+            self.change(session, |delegate| stall.excuse(delegate));
         }
     }
 
@@ -166,6 +189,7 @@ impl Delegations {
             delegate.is_cut_off = true;
             delegate.holdings.values().for_each(|holding| holding.wake(cx));
         });
+        self.listeners.wake(cx, session);
         self.set_timer(cx);
     }
 
@@ -180,6 +204,8 @@ impl Delegations {
     /// Makes every session keep its grants for `by` longer, because cluster time is about to skip that far.
     pub(crate) fn postpone_promises(&mut self, cx: &mut EntryContext<'_>, by: Duration) {
         self.change_all(|delegate| delegate.postpone_promises(by));
+        // The skip must not look like a stall.
+        self.last_seen = self.last_seen.map(|_| cx.time().plus(by));
         self.set_timer(cx);
     }
 
@@ -247,7 +273,14 @@ mod tests {
             only_poll: Some(poll),
             bytes: 6,
             loss,
+            watchers: Vec::new(),
         });
+        let mut watched = promised.clone();
+        if let Stage::Promised(promised) = &mut watched {
+            promised.watchers.push(poll);
+        }
+        assert_eq!(codec::to_bytes(&watched), [&[3, 1, 8, 9], &codec::to_bytes(&promised)[1..]].concat());
+        assert_eq!(codec::from_bytes::<Stage>(&codec::to_bytes(&watched)).unwrap(), watched);
         let stages = [(10, asked), (11, promised.clone()), (12, promised)];
         let mut delegate = Delegate {
             secret: [1; 16],

@@ -2,6 +2,9 @@
 //!
 //! A record can include a *note*, which is data that the gateway wants back on a retry. A request can also
 //! store just a note without a command, which keeps any later command with that key from being applied.
+//!
+//! A numbered write is looked up by its key first, like any other. A retry therefore finds the record of an
+//! earlier attempt even if only one of them reached the cluster with its number.
 
 pub(crate) mod table;
 
@@ -15,13 +18,13 @@ use atomix_protocol::{InstanceId, SessionId, codec};
 use atomix_session::{Context as EntryContext, Growth, StateMachine};
 use bytes::Bytes;
 
-use self::table::{IdempotencyRecord, Owner, RECORD_MEMORY};
+use self::table::{IdempotencyRecord, RECORD_MEMORY};
 use crate::server::registry::Registry;
 use crate::server::registry::machine::Kind;
 use crate::state::operation::Reply;
 use crate::state::size::Measure;
 use crate::wire::fencing::{innermost, refusal_in};
-use crate::wire::idempotency::{Hash, Keyed, LEVEL, Verdict, hash};
+use crate::wire::idempotency::{Hash, Keyed, LEVEL, Owner, Verdict, hash, owner_named};
 use crate::wire::request::Request;
 use crate::wire::transaction::{EncodedOperation, decode_decision};
 
@@ -100,6 +103,11 @@ impl Registry {
     ) -> Bytes {
         let malformed = || Verdict::NotRecorded.encode(Reply::refused(OperationStatus::Malformed).as_bytes());
         let Some(keyed) = Keyed::decode(&open.configuration) else { return malformed() };
+        let checks_numbers = self.is_on(cx, Feature::NumberedWrites);
+        // Older servers can't decode a command that has a number.
+        if keyed.number.is_some() && !checks_numbers {
+            return malformed();
+        }
         let subject = match &keyed.command {
             Some(command) => self.subject_of(cx, session, command),
             None => Some(Subject::of_note(&open.path)),
@@ -113,11 +121,21 @@ impl Registry {
         if let Some(record) = self.state.idempotency.get(&keyed.key) {
             return subject.replay(&keyed, record);
         }
+        let Keyed { key, fingerprint, note, command, number } = keyed;
+        if number.is_some_and(|number| self.state.idempotency.is_stale(&number)) {
+            return Verdict::StaleNumber.encode(&[]);
+        }
+        // This may be a delayed copy of a write whose record was since replaced, and we can't tell.
+        if checks_numbers && Keyed::withholds_number(open) {
+            return Verdict::NeedsNumber.encode(&[]);
+        }
         let owner = self.owner_of(cx, session);
-        if self.state.idempotency.is_full_for(owner) {
+        if checks_numbers {
+            self.state.idempotency.make_space(owner, number.as_ref());
+        }
+        if !self.state.idempotency.has_space(owner, number.as_ref()) {
             return Verdict::Full.encode(&[]);
         }
-        let Keyed { key, fingerprint, note, command } = keyed;
         let reply = command.map(|command| self.apply(cx, &command));
         let kept = reply.as_ref().and_then(|reply| subject.kept(reply));
         if let (Some(reply), None) = (&reply, &kept) {
@@ -126,7 +144,7 @@ impl Registry {
         let (index, time) = (cx.index(), cx.time());
         let subject = subject.hash();
         let record = IdempotencyRecord { key, fingerprint, subject, index, time, note, reply: kept };
-        self.state.idempotency.add(Arc::new(record), owner);
+        self.state.idempotency.add(record, owner, number);
         Verdict::Recorded.encode(&reply.unwrap_or_default())
     }
 
@@ -134,11 +152,7 @@ impl Registry {
     /// name. All servers agree on that name, because it is in the log entry that opened the session.
     fn owner_of(&self, cx: &EntryContext<'_>, session: SessionId) -> Owner {
         let client = cx.client_of(session).filter(|_| self.is_on(cx, Feature::IdempotencyShares));
-        let Some(name) = client.and_then(|client| client.name) else { return 0 };
-        hash([name])
-            .into_iter()
-            .take(size_of::<Owner>())
-            .fold(0, |owner, byte| owner << 8 | Owner::from(byte))
+        client.and_then(|client| client.name).map_or(0, |name| owner_named(&name))
     }
 
     /// Returns whether the leader may log an encoded [`Keyed`].
@@ -149,10 +163,13 @@ impl Registry {
 
     /// Predicts how an encoded [`Keyed`] could affect the size of the state. Idempotency records count toward
     /// the memory quota, but not toward the byte quota.
+    ///
+    /// A numbered write is admitted whenever its command would be. Its record usually replaces another, and
+    /// the table's own limits bound the rest.
     pub(crate) fn growth_by_keyed(&self, measure: Measure, session: SessionId, keyed: &[u8]) -> Growth {
         let Some(keyed) = Keyed::decode(keyed) else { return Growth::Stores };
         let is_repeat = self.state.idempotency.get(&keyed.key).is_some();
-        let adds_record = measure == Measure::Memory && !is_repeat;
+        let adds_record = measure == Measure::Memory && !is_repeat && keyed.number.is_none();
         let is_short = keyed.note.len() <= SHORT_NOTE;
         let growth = match keyed.command.as_ref().map(|command| (command, Request::decode(command))) {
             // Assume the worst for an unknown instance, because its open request may not be applied yet.

@@ -97,6 +97,7 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn queue_gauges(&self, now: ClusterTime) -> Option<QueueGauges>;
     fn size_change(&self, measure: Measure, caller: Caller, number: u16, body: &Bytes) -> Option<SizeChange>;
     fn standing(&self, request: Caller) -> Standing;
+    fn offers(&self, request: Caller) -> Option<Bytes>;
     fn version(&self) -> u16;
     fn release(&self) -> Release;
     fn encoding(&self) -> Encoding;
@@ -232,6 +233,10 @@ impl<R: Resource> Machine for R {
         R::HOOKS.holdable.map_or(Standing::Gone, |holdable| (holdable.standing)(self, request))
     }
 
+    fn offers(&self, request: Caller) -> Option<Bytes> {
+        R::HOOKS.offers.map(|offers| offers(self, request))
+    }
+
     fn version(&self) -> u16 {
         R::VERSION
     }
@@ -309,6 +314,7 @@ pub(crate) struct Kind {
     pub(crate) has_large_commands: bool,
     /// The commands that delegated sessions may use. `None` if such sessions can't hold this type's grants.
     pub(crate) delegated: Option<Commands>,
+    pub(crate) makes_offers: bool,
     /// Whether the type has a configuration for the client that creates the resource to choose.
     pub(crate) has_settings: bool,
     pub(crate) confirms_delivery: bool,
@@ -403,6 +409,7 @@ impl Kind {
             notes_leaders: R::HOOKS.leader_changed.is_some(),
             notes_time_skips: R::HOOKS.before_time_skip.is_some(),
             delegated: R::HOOKS.holdable.map(|holdable| holdable.commands),
+            makes_offers: R::HOOKS.offers.is_some(),
             has_settings: size_of::<R::Configuration>() > 0,
             confirms_delivery: R::CONFIRMS_DELIVERY,
             has_large_commands: R::HOOKS.has_large_commands,

@@ -18,6 +18,7 @@ use super::releases::Origins;
 use super::state::{Instance, Slot, State};
 use super::stopped::guarded;
 use crate::server::fencing::Tokens;
+use crate::server::idempotency::table::IdempotencyRecords;
 use crate::server::revocation::Revocations;
 use crate::server::unwritten::Unwritten;
 use crate::state::ordered::Ordered;
@@ -45,7 +46,10 @@ const DELETED_KINDS: &str = "deleted kinds";
 const REVOCATIONS: &str = "revocations";
 const IDEMPOTENCY_RECORDS: &str = "receipts";
 const RECORD_OWNERS: &str = "receipt owners";
+const RECORD_NUMBERS: &str = "receipt numbers";
 const DELEGATIONS: &str = "delegations";
+const LISTENERS: &str = "listeners";
+const LEADER_SEEN: &str = "leader seen";
 /// The version of every part except `resource`, which uses the version of the resource's state.
 const VERSION: u16 = 1;
 
@@ -106,8 +110,17 @@ impl SnapshotSource for State {
         if let Some(owners) = self.idempotency.owners() {
             write_one(RECORD_OWNERS, &owners, out)?;
         }
+        if let Some(numbers) = self.idempotency.numbers() {
+            write_one(RECORD_NUMBERS, &numbers, out)?;
+        }
         if !self.delegations.is_empty() {
             write_one(DELEGATIONS, &self.delegations, out)?;
+        }
+        if !self.delegations.listeners.is_empty() {
+            write_one(LISTENERS, &self.delegations.listeners, out)?;
+        }
+        if let Some(time) = &self.delegations.last_seen {
+            write_one(LEADER_SEEN, time, out)?;
         }
         Ok(())
     }
@@ -145,16 +158,15 @@ impl State {
         if parts.peek()? == Some(REVOCATIONS) {
             state.revocations = read_one(REVOCATIONS, parts)?;
         }
-        if parts.peek()? == Some(IDEMPOTENCY_RECORDS) {
-            state.idempotency = read_one(IDEMPOTENCY_RECORDS, parts)?;
-        }
-        if parts.peek()? == Some(RECORD_OWNERS) {
-            let owned = state.idempotency.with_owners(read_one(RECORD_OWNERS, parts)?);
-            state.idempotency = owned
-                .ok_or_else(|| RestoreError("every idempotency record must have exactly one owner".into()))?;
-        }
+        state.idempotency = read_idempotency_records(parts)?;
         if parts.peek()? == Some(DELEGATIONS) {
             state.delegations = read_one(DELEGATIONS, parts)?;
+        }
+        if parts.peek()? == Some(LISTENERS) {
+            state.delegations.listeners = read_one(LISTENERS, parts)?;
+        }
+        if parts.peek()? == Some(LEADER_SEEN) {
+            state.delegations.last_seen = Some(read_one(LEADER_SEEN, parts)?);
         }
         if parts.peek()?.is_some() {
             return Err(RestoreError("there are unexpected bytes after the last part".into()));
@@ -336,6 +348,24 @@ pub fn stored_resources_with_ids(
     }
     resources.sort_unstable_by(|(_, one), (_, other)| one.path.cmp(&other.path));
     Ok(resources)
+}
+
+fn read_idempotency_records(parts: &mut Parts<'_>) -> Result<IdempotencyRecords, RestoreError> {
+    let mut records = IdempotencyRecords::default();
+    if parts.peek()? == Some(IDEMPOTENCY_RECORDS) {
+        records = read_one(IDEMPOTENCY_RECORDS, parts)?;
+    }
+    if parts.peek()? == Some(RECORD_OWNERS) {
+        records = records
+            .with_owners(read_one(RECORD_OWNERS, parts)?)
+            .ok_or_else(|| RestoreError("every idempotency record must have exactly one owner".into()))?;
+    }
+    if parts.peek()? == Some(RECORD_NUMBERS) {
+        records = records
+            .with_numbers(read_one(RECORD_NUMBERS, parts)?)
+            .ok_or_else(|| RestoreError("every writer must have its own idempotency record".into()))?;
+    }
+    Ok(records)
 }
 
 fn read_one<T: Serialize + DeserializeOwned>(name: &str, parts: &mut Parts<'_>) -> Result<T, RestoreError> {

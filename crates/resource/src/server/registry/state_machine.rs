@@ -161,7 +161,7 @@ impl StateMachine for Registry {
             Query::List(list) => List::answer(&self.state.list(&list)),
             Query::Progress(progress) => self.state.progress(&progress),
             Query::Sizes(list) => self.state.list_sizes(&list).encode(),
-            Query::Troubles(find) => self.state.troubles(&find).encode(),
+            Query::Troubles(find) => self.state.answer_troubles(&find, cx.time),
             Query::Delivered | Query::Kind | Query::Sessions | Query::Participants(_) => malformed(),
         }
     }
@@ -240,6 +240,7 @@ impl StateMachine for Registry {
 
     fn timer_fired(&mut self, cx: &mut EntryContext<'_>, timer: TimerId) {
         self.follow_change(cx.time(), 0);
+        self.state.delegations.excuse_stall(cx.time());
         self.state.end_grace(cx, timer);
         // Ignore a timer that has no resource or whose resource was deleted. This is safe because every
         // server ignores the same timers.

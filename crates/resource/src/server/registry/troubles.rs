@@ -2,9 +2,10 @@
 
 use std::ops::Bound;
 
-use atomix_protocol::ClusterTime;
 use atomix_protocol::trouble::{FindTroubles, Trouble, TroublePage};
+use atomix_protocol::{ClusterTime, codec};
 use atomix_session::QueuePage;
+use bytes::Bytes;
 
 use super::state::State;
 
@@ -17,8 +18,16 @@ const MAX_FOUND: usize = 100;
 const MAX_QUEUES: usize = 500;
 
 impl State {
+    /// Encodes the next page of troubles. The last page is followed by the usage of the space for idempotency
+    /// records, which older clients ignore.
+    pub(crate) fn answer_troubles(&self, query: &FindTroubles, now: ClusterTime) -> Bytes {
+        let page = self.troubles(query);
+        let usage = page.next.is_none().then(|| codec::to_bytes(&self.idempotency.usage(now)));
+        [page.encode(), usage.unwrap_or_default()].concat().into()
+    }
+
     /// Returns the next page of resources that are stopped or have dead tasks.
-    pub(crate) fn troubles(&self, query: &FindTroubles) -> TroublePage {
+    fn troubles(&self, query: &FindTroubles) -> TroublePage {
         let mut page = TroublePage::default();
         let behind = self.paths.range::<_, str>((Bound::Excluded(query.after.as_str()), Bound::Unbounded));
         for (examined, (path, resource)) in (1..).zip(behind) {

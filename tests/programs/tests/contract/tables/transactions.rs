@@ -156,6 +156,7 @@ pub(super) fn multimap() -> Table {
     rows!(table, |map, x| {
         MultiMapWithin {
             writes put: commit!(map => put(&x.key(), &x.value()));
+            writes put_for: commit!(map => put_for(&x.key(), &x.value(), x.time()));
             writes remove: commit!(map => remove(&x.key(), &x.old()));
             writes clear: commit!(map => clear());
             calls require_absent: commit!(map => require_absent(&x.new_key(), &x.old()));

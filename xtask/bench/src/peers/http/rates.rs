@@ -1,8 +1,10 @@
 //! Measures writes and linearizable reads per second over HTTP. Atomix and etcd take turns within each round.
 //!
 //! One load generator drives Atomix's `/v1/maps/entry` and etcd's `/v3/kv` routes over persistent
-//! connections, each with one request in flight, and checks every response.
+//! connections, each with one request in flight, and checks every response. Each write to Atomix has a
+//! numbered idempotency key, so that it would be safe to retry.
 
+use std::hash::{BuildHasher, RandomState};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -58,6 +60,29 @@ struct Exchange {
     target: String,
     body: String,
     expected: String,
+    is_keyed: bool,
+}
+
+/// A connection, which numbers its writes.
+struct Writer {
+    connection: Connection,
+    id: u64,
+    writes: u64,
+}
+
+impl Writer {
+    async fn open(address: &str) -> Result<Self> {
+        Ok(Writer { connection: Connection::open(address).await?, id: random(), writes: 0 })
+    }
+
+    fn next_header(&mut self) -> String {
+        self.writes += 1;
+        format!("idempotency-key: atomix-numbered:{:032x}:{}:{:016x}\r\n", self.id, self.writes, random())
+    }
+}
+
+fn random() -> u64 {
+    RandomState::new().hash_one(())
 }
 
 impl Exchange {
@@ -65,8 +90,13 @@ impl Exchange {
     fn pair(kind: Kind, number: usize) -> (Self, Self) {
         let key = format!("key-{number:012}");
         let value = format!("{key:v<VALUE_BYTES$}");
-        let new =
-            |method, target: &str, body, expected| Exchange { method, target: target.into(), body, expected };
+        let new = |method, target: &str, body, expected| Exchange {
+            method,
+            target: target.into(),
+            body,
+            expected,
+            is_keyed: false,
+        };
         if kind == Kind::Etcd {
             let (key, value) =
                 (BASE64_STANDARD.encode(&key), format!(r#""value":"{}""#, BASE64_STANDARD.encode(&value)));
@@ -76,11 +106,12 @@ impl Exchange {
         }
         let (target, value) = (format!("/v1/maps/entry/bench?key={key}"), format!(r#""{value}""#));
         let write = new("PUT", &target, value.clone(), r#""version":"#.into());
-        (write, new("GET", &target, String::new(), value))
+        (Exchange { is_keyed: true, ..write }, new("GET", &target, String::new(), value))
     }
 
-    async fn run(&self, connection: &mut Connection) -> Result<()> {
-        let reply = connection.call(self.method, &self.target, &self.body).await?;
+    async fn run(&self, writer: &mut Writer) -> Result<()> {
+        writer.connection.headers = if self.is_keyed { writer.next_header() } else { String::new() };
+        let reply = writer.connection.call(self.method, &self.target, &self.body).await?;
         ensure!(reply.contains(&self.expected), "{} {}: wrong reply: {reply}", self.method, self.target);
         Ok(())
     }
@@ -121,7 +152,7 @@ async fn round(system: &System, options: &Options) -> Result<Vec<f64>> {
     };
     let all = cluster.http_addresses();
     let (writes, reads): (Vec<_>, Vec<_>) = (0..KEYS).map(|key| Exchange::pair(system.kind, key)).unzip();
-    let mut filler = Connection::open(&all[leader]).await?;
+    let mut filler = Writer::open(&all[leader]).await?;
     for write in &writes {
         write.run(&mut filler).await?;
     }
@@ -139,7 +170,7 @@ async fn round(system: &System, options: &Options) -> Result<Vec<f64>> {
 async fn rate(addresses: &[String], exchanges: &Arc<[Exchange]>, options: &Options) -> Result<f64> {
     let mut connections = Vec::new();
     for address in addresses.iter().cycle().take(options.connections.into()) {
-        connections.push(Arc::new(Mutex::new(Connection::open(address).await?)));
+        connections.push(Arc::new(Mutex::new(Writer::open(address).await?)));
     }
     let start = Instant::now() + WARM_UP;
     let worker = |number: usize| {

@@ -230,29 +230,28 @@ aborts() {
     local queue task
     open_session successor
 
-    # In 0.2.0, a second abort doesn't free the group, but the worker's confirmation does.
+    # The worker's confirmation frees the group.
     queue=/aborts$at/confirmed
     open_session confirming; begin_and_abort confirming
-    atomix tasks abort $queue --key aborted
-    [ -z "$(take_task successor $queue)" ] || fail "the second abort freed the group"
+    [ -z "$(take_task successor $queue)" ] || fail "the first abort freed the group"
     in_session confirming POST "tasks/release$queue?grant=$(field grant <<<"$task")"
     complete_task $queue "$(take_task successor $queue)"
 
-    # In 0.2.0, the group is free after one session timeout, even if the worker keeps renewing and never confirms.
+    # So does a second abort, if the worker never confirms.
     queue=/aborts$at/unconfirmed
-    open_session silent 15000; begin_and_abort silent
-    succeed() { in_session silent PUT sessions/current --fail; task=$(take_task successor $queue); [ -n "$task" ]; }
-    await succeed; complete_task $queue "$task"
+    open_session silent; begin_and_abort silent
+    abort_again() { atomix tasks abort $queue --key aborted; complete_task $queue "$(take_task successor $queue)"; }
+    abort_again
 
-    # The snapshot has an aborted task, and the log has its release.
+    # The snapshot has an aborted task, and the log has its removal.
     if [ $HALF = late ]; then
         queue=/aborts/early/pending
-        await succeed; complete_task $queue "$task"
+        abort_again
     fi
     for task in successor confirming silent; do close_session $task; done
 }
 
-# This worker hasn't confirmed when the servers stop. In 0.2.0, it keeps the task for `longest-session-timeout`, so this comes last.
+# This worker hasn't confirmed when the servers stop.
 pending_abort() {
     local queue=/aborts$at/pending task
     atomix tasks submit $queue waiting --key waiting; atomix tasks abort $queue --key waiting

@@ -7,17 +7,15 @@ mod feedback;
 mod second_occurrence;
 mod shutdown;
 
-use std::cell::RefCell;
-use std::pin::pin;
+use std::cell::{OnceCell, RefCell};
 use std::time::Duration;
 
 use atomix::collections::queue::TakenTask;
 use atomix::resource::encoding::Any;
 use atomix::{Atomix, Index, QueueError, SessionEnd};
-use futures_util::future::OptionFuture;
-use futures_util::stream::{FuturesUnordered, StreamExt};
 use rustix::process::Signal;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::sync::Notify;
+use tokio::time::sleep;
 
 use self::attempt::{Attempts, End};
 use self::shutdown::Shutdown;
@@ -32,9 +30,6 @@ use crate::signals::Signals;
 
 /// How long a worker waits before retrying after an error.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The maximum time for which a worker stops taking new tasks after it receives a suspect task. A task is
-/// suspect if it may have crashed other workers.
-const QUARANTINE: Duration = Duration::from_secs(30);
 
 /// Runs `atomix tasks run`. Returns the exit code.
 pub(super) async fn run_one(
@@ -138,57 +133,16 @@ impl Worker<'_> {
         self.given = None;
         tasks.note_outlived(self.lost.take());
         stderr::tell(format_args!("working on {path}, {} at a time", self.concurrency));
-        let mut running = FuturesUnordered::new();
-        let mut result = self.take_all(atomix, &tasks, &mut running, |task| self.attempt(task)).await;
-        tasks.note_stopping();
-        while let Some(ended) = running.next().await {
-            result = result.and(ended);
-        }
-        result
-    }
-
-    /// Starts an attempt whenever a task is available and the concurrency limit allows it.
-    async fn take_all<F: Future<Output = Result>>(
-        &self,
-        atomix: &Atomix,
-        tasks: &AnyTasks,
-        running: &mut FuturesUnordered<F>,
-        attempt: impl Fn(TakenTask<Any>) -> F,
-    ) -> Result {
-        // After receiving a task that may have crashed other workers, we take no more tasks until this
-        // deadline passes or all commands have finished.
-        let mut quarantine = None;
-        loop {
-            let has_capacity = running.len() < self.concurrency && quarantine.is_none();
-            // The request for a task isn't sent until it is first polled. Create it outside the inner loop,
-            // so that this worker keeps its place in line when a command finishes.
-            let mut next = pin!(next_task(atomix, tasks));
-            loop {
-                tokio::select! {
-                    biased;
-                    () = self.shutdown.begun() => return Ok(()),
-                    Some(ended) = running.next() => {
-                        ended?;
-                        if running.is_empty() {
-                            quarantine = None;
-                        }
-                        if !has_capacity {
-                            break;
-                        }
-                    }
-                    Some(()) = OptionFuture::from(quarantine.map(sleep_until)) => {
-                        quarantine = None;
-                        break;
-                    }
-                    task = &mut next, if has_capacity => {
-                        let task = task?;
-                        quarantine = task.attempt().is_suspect().then(|| Instant::now() + QUARANTINE);
-                        running.push(attempt(task));
-                        break;
-                    }
-                }
+        let (failure, has_failed) = (OnceCell::new(), Notify::new());
+        let stop = self.shutdown.unless_begun(has_failed.notified());
+        let handler = async |task| {
+            if let Err(error) = self.attempt(task).await {
+                failure.get_or_init(|| error);
+                has_failed.notify_one();
             }
-        }
+        };
+        tasks.worker().concurrency(self.concurrency).run_taken_until(stop, handler).await?;
+        failure.into_inner().map_or(Ok(()), Err)
     }
 
     /// Runs one attempt, and prints the outcome unless it succeeded. Returns an error only for problems that
@@ -217,24 +171,5 @@ impl Worker<'_> {
         };
         stderr::tell(format_args!("task {id}, attempt {number}: {end}"));
         Ok(())
-    }
-}
-
-/// Waits for a task. Retries after temporary errors for as long as the session is open.
-async fn next_task(atomix: &Atomix, tasks: &AnyTasks) -> Result<TakenTask<Any>> {
-    loop {
-        let error = match tasks.take().await {
-            Ok(task) => return Ok(task),
-            Err(error) => error,
-        };
-        let passes = match &error {
-            QueueError::Resource(error) => error.is_transient(),
-            error => *error == QueueError::TooManyWait,
-        };
-        if !passes || atomix.session_end().is_some() {
-            return Err(error.into());
-        }
-        stderr::tell(format_args!("can't take a task: {error}; this worker will try again"));
-        sleep(PAUSE).await;
     }
 }

@@ -1,11 +1,10 @@
-//! Tests that a worker handles the second suspect task, outage or sign of progress like the first.
+//! Tests that a worker handles the second outage or sign of progress like the first.
 
 use std::fs::File;
 use std::time::SystemTime;
 
 use atomix::QueueSettings;
-use atomix::collections::queue::TaskOptions;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::feedback::Progress;
 use super::*;
@@ -38,49 +37,6 @@ async fn lose_tasks(fixture: &Fixture, count: usize) -> Vec<TakenTask<Any>> {
     sleep(2 * session::TIMEOUT).await;
     fixture.settle().await;
     taken
-}
-
-/// Each task is the number of seconds that its command runs. The worker receives the `earlier` tasks first,
-/// then the suspect ones, and finally two harmless ones.
-#[tokio::test(start_paused = true)]
-async fn each_suspect_task_starts_a_new_quarantine() {
-    let command = parse("tasks work /tasks --concurrency 8 -- true");
-    for (row, earlier, suspects, starts) in [
-        ("both suspects keep running", &[][..], &[90, 90][..], &[0, 30, 60, 60][..]),
-        ("both suspects finish early", &[], &[5, 5], &[0, 5, 10, 10]),
-        ("only the first suspect finishes early", &[], &[5, 90], &[0, 5, 35, 35]),
-        ("the first suspect finishes during the second quarantine", &[], &[40, 90], &[0, 30, 60, 60]),
-        ("an earlier task finishes", &[5], &[90], &[0, 0, 30, 30]),
-    ] {
-        let fixture = Fixture::start(1).await;
-        let atomix = fixture.cluster.client().await.unwrap();
-        let tasks: AnyTasks = atomix.get("/tasks").await.unwrap();
-        // Give each task a lower priority than the one before it, because lost tasks don't keep their order.
-        let submit = async |seconds: &[u128], highest| {
-            for (seconds, priority) in seconds.iter().zip((0..=highest).rev()) {
-                let options = TaskOptions::new().priority(priority);
-                tasks.submit_with(&Any::Unsigned(*seconds), options).await.unwrap();
-            }
-        };
-        submit(suspects, 3).await;
-        for _ in 0..2 {
-            lose_tasks(&fixture, suspects.len()).await;
-        }
-        submit(earlier, 4).await;
-        submit(&[90, 90], 1).await;
-
-        let (begin, started) = (Instant::now(), RefCell::new(Vec::new()));
-        let attempt = async |task: TakenTask<Any>| {
-            started.borrow_mut().push(begin.elapsed().as_secs());
-            let Any::Unsigned(seconds) = *task else { panic!("{row}") };
-            sleep(Duration::from_secs(seconds.try_into().unwrap())).await;
-            Ok(task.done().await.map(drop)?)
-        };
-        let (worker, mut running) = (worker(&command), FuturesUnordered::new());
-        let work = Box::pin(worker.take_all(&atomix, &tasks, &mut running, attempt));
-        timeout(Duration::from_secs(70), work).await.expect_err(row);
-        assert_eq!(*started.borrow(), starts, "{row}");
-    }
 }
 
 /// In each row, `true` is an outage that the worker survives and `false` is a crash.

@@ -6,6 +6,7 @@
 
 #[cfg(feature = "cron")]
 mod cron;
+pub(super) mod due;
 mod parsing;
 mod plan;
 #[cfg(feature = "cron")]

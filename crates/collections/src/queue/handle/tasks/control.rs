@@ -47,7 +47,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// This method doesn't wait for the handler to stop. The task counts as in progress, and holds up later
     /// tasks with the same group or key, until the worker confirms that the handler has stopped, the attempt
     /// times out, or the worker's session ends. Its outcome is then
-    /// [`Removed`](crate::queue::Outcome::Removed).
+    /// [`Removed`](crate::queue::Outcome::Removed). If the handler hangs, abort the task a second time, which
+    /// removes it immediately and lets those tasks start.
     ///
     /// ```
     /// # use atomix_collections::{DistributedTaskQueue, register};
@@ -80,6 +81,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// in progress.
     ///
     /// You can submit a new task with the same key immediately. It starts once the old one has stopped.
+    /// Aborting the key again only counts as the old task's second abort if no such new task is waiting.
     ///
     /// # Errors
     /// This method fails in the same cases as [`DistributedTaskQueue::abort`].

@@ -2,6 +2,7 @@
 
 use std::borrow::Borrow;
 use std::convert::Infallible;
+use std::time::Duration;
 
 use atomix_resource::Consistency;
 use serde::Serialize;
@@ -10,7 +11,7 @@ use serde::de::DeserializeOwned;
 use super::DistributedTaskQueue;
 use crate::queue::error::QueueError;
 use crate::queue::handle::schedule::wall_clock::from_millis;
-use crate::queue::handle::schedule::{Schedule, ScheduleInfo, run};
+use crate::queue::handle::schedule::{Schedule, ScheduleInfo, due, run};
 use crate::queue::op::{ScheduleRecord, Schedules, Unschedule};
 
 /// # Schedules
@@ -68,6 +69,24 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         let name = name.to_owned();
         let task = self.new_task(task, schedule.options.clone());
         async move { run(&queue, &name, &schedule, &task?).await }
+    }
+
+    /// Does the part of [`schedule`](Self::schedule) that is due now, for a gateway. Returns how long to wait
+    /// before the next call, or `None` if there are no more scheduled times. Only a call with `is_start`
+    /// records a change of the schedule's times.
+    ///
+    /// # Errors
+    /// Fails for the same reasons as [`submit`](Self::submit), but is always safe to retry.
+    #[doc(hidden)]
+    pub async fn submit_due(
+        &self,
+        name: &str,
+        schedule: &Schedule,
+        task: &T,
+        is_start: bool,
+    ) -> Result<Option<Duration>, QueueError> {
+        let task = self.new_task(task, schedule.options.clone())?;
+        due::submit_due(self.handle(), name, schedule, &task, is_start).await
     }
 
     /// Returns the schedules that clients have run on this queue, ordered by name.

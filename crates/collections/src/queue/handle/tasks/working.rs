@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use super::DistributedTaskQueue;
 use crate::queue::error::QueueError;
 use crate::queue::handle::worker::{self, IntoFailure, Worker};
-use crate::queue::op::{Leave, Stopping, Waited};
+use crate::queue::op::{Acquit, Leave, Stopping, Waited};
 
 /// # Running a worker
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
@@ -55,7 +55,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     }
 
     /// Tells the queue that this client takes no more tasks, so that no last attempt waits for it. Taking
-    /// another task undoes this. The `atomix` command uses this method, because it has its own worker loop.
+    /// another task undoes this. `atomix tasks run` uses this method, because it takes only one task.
     #[doc(hidden)]
     pub fn note_stopping(&self) {
         self.handle().pinned().command_detached(&Leave::STOPPING);
@@ -69,6 +69,16 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         worker: SessionId,
     ) -> impl Future<Output = Result<(), QueueError>> + Send + use<T> {
         self.handle().command(&Stopping { worker }).reply()
+    }
+
+    /// Tells the queue that a process survived these attempts, so that it doesn't suspect their tasks of a
+    /// crash. Each entry is a task ID and an attempt number. The HTTP gateway uses this method for its callers.
+    #[doc(hidden)]
+    pub fn note_caller_survived(
+        &self,
+        attempts: Vec<(Index, u32)>,
+    ) -> impl Future<Output = Result<(), QueueError>> + Send + use<T> {
+        self.handle().command(&Acquit { attempts }).reply()
     }
 
     /// Returns how many milliseconds a task had been due when the attempt with this fencing token began. The

@@ -97,9 +97,8 @@ impl Attempt {
     /// Returns `true` if the task is suspected of crashing the processes that ran it.
     ///
     /// A task is suspect if its last two attempts both ended because the worker's session expired, and those
-    /// workers haven't reported that their processes survived. If you take tasks in your own loop, you should
-    /// avoid starting other tasks for a while after you receive a suspect one. A [`Worker`](super::Worker)
-    /// does this automatically.
+    /// workers haven't reported that their processes survived. The queue [runs such a task
+    /// alone](super::Worker#when-a-task-crashes-its-process), even if you take tasks in your own loop.
     #[must_use]
     pub fn is_suspect(&self) -> bool {
         self.0.ticket.is_suspect

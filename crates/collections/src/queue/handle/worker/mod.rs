@@ -16,7 +16,7 @@ use std::convert::Infallible;
 use std::fmt;
 use std::future::{pending, poll_fn};
 use std::panic::Location;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -37,14 +37,11 @@ pub(super) use self::shortage::Shortage;
 pub use self::taken::TakenTask;
 use super::tasks::DistributedTaskQueue;
 use crate::queue::error::QueueError;
-use crate::queue::op::Leave;
+use crate::queue::op::{Leave, QUARANTINE};
 
 /// The maximum number of requests that one worker keeps open. A queue allows 10,000 waiting requests across
 /// all of its workers.
 const MAX_REQUESTS: usize = 128;
-/// The maximum time for which a worker stops claiming tasks after it receives one that is suspected of
-/// causing crashes.
-const QUARANTINE: Duration = Duration::from_secs(30);
 /// How long a worker that is shutting down waits for the cluster to respond to its final commands.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -100,9 +97,10 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
 /// # When a task crashes its process
 ///
 /// A task that crashes its process also fails every other task that was running there. If a task was in
-/// progress during two crashes in a row, the queue suspects it of causing them. A worker that receives a
-/// suspect task takes no new tasks until its running handlers have finished, or for at most 30 seconds. This
-/// makes it less likely that the suspect task uses up all the attempts of the tasks that ran alongside it.
+/// progress during two crashes in a row, the queue suspects it of causing them. A client that receives a
+/// suspect task gets no other task from that queue until the attempt has ended, or for at most 30 seconds.
+/// This makes it less likely that the suspect task uses up all the attempts of the tasks that ran alongside
+/// it.
 #[must_use = "a worker does nothing until you run it"]
 pub struct Worker<T> {
     tasks: DistributedTaskQueue<T>,
@@ -148,42 +146,7 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
         stop: impl Future,
         handler: impl AsyncFn(T, Attempt) -> Result<(), Failure>,
     ) -> Result<(), QueueError> {
-        let (phase, receiver) = watch::channel(Phase::Running);
-        let claimant = Claimant { location: self.location, phase: Some(receiver) };
-        let mut stop = pin!(stop);
-        let mut window = Window { size: 1, max: self.concurrency };
-        let mut claims = FuturesUnordered::new();
-        let mut running = Handlers::new();
-        let mut quarantine = None::<BoxFuture<'_, ()>>;
-        let end = poll_fn(|cx| {
-            if stop.as_mut().poll(cx).is_ready() {
-                return Poll::Ready(Ok(()));
-            }
-            running.poll(cx);
-            quarantine.take_if(|time| running.handlers.is_empty() || time.as_mut().poll(cx).is_ready());
-            let max = if quarantine.is_some() { 0 } else { self.concurrency };
-            while claims.len() < window.size && claims.len() + running.handlers.len() < max {
-                claims.push(self.tasks.next_claim(&claimant));
-            }
-            while let Poll::Ready(Some(claimed)) = claims.poll_next_unpin(cx) {
-                let claimed: TaskClaim = claimed?;
-                window.follow(claimed.attempt.0.ticket.has_more);
-                if claimed.attempt.is_suspect() {
-                    window.size = 1;
-                    quarantine = Some(self.sleep(QUARANTINE));
-                    claims.clear();
-                }
-                running.handlers.push(handle(&self.tasks, &handler, claimed));
-                running.poll(cx);
-                // Ask to be polled again, so that we check `stop` and request more tasks.
-                cx.waker().wake_by_ref();
-            }
-            Poll::Pending
-        })
-        .await;
-        drop(claims);
-        let has_reported = self.wind_down(running, &phase).await;
-        end.and(has_reported)
+        self.drive(pin!(stop), |claimed| handle(&self.tasks, &handler, claimed)).await
     }
 
     /// Runs `handler` for each task until you drop the returned future or an error occurs. This method
@@ -207,6 +170,49 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
 impl<T: Serialize + DeserializeOwned> Worker<T> {
     pub(super) fn new(tasks: DistributedTaskQueue<T>, location: &'static Location<'static>) -> Self {
         Worker { tasks, location, concurrency: 1, grace: None }
+    }
+
+    /// Claims tasks and calls `start` for each one until `stop` resolves, and then shuts the worker down.
+    async fn drive<H: Future<Output = Option<Report>>>(
+        &self,
+        mut stop: Pin<&mut impl Future>,
+        start: impl Fn(TaskClaim) -> H,
+    ) -> Result<(), QueueError> {
+        let (phase, receiver) = watch::channel(Phase::Running);
+        let claimant = Claimant { location: self.location, phase: Some(receiver) };
+        let mut window = Window { size: 1, max: self.concurrency };
+        let mut claims = FuturesUnordered::new();
+        let mut running = Handlers::new();
+        let mut quarantine = None::<BoxFuture<'_, ()>>;
+        let end = poll_fn(|cx| {
+            if stop.as_mut().poll(cx).is_ready() {
+                return Poll::Ready(Ok(()));
+            }
+            running.poll(cx);
+            quarantine.take_if(|time| running.handlers.is_empty() || time.as_mut().poll(cx).is_ready());
+            let max = if quarantine.is_some() { 0 } else { self.concurrency };
+            while claims.len() < window.size && claims.len() + running.handlers.len() < max {
+                claims.push(self.tasks.next_claim(&claimant));
+            }
+            while let Poll::Ready(Some(claimed)) = claims.poll_next_unpin(cx) {
+                let claimed: TaskClaim = claimed?;
+                window.follow(claimed.attempt.0.ticket.has_more);
+                if claimed.needs_quarantine {
+                    window.size = 1;
+                    quarantine = Some(self.sleep(QUARANTINE));
+                    claims.clear();
+                }
+                running.handlers.push(start(claimed));
+                running.poll(cx);
+                // Ask to be polled again, so that we check `stop` and request more tasks.
+                cx.waker().wake_by_ref();
+            }
+            Poll::Pending
+        })
+        .await;
+        drop(claims);
+        let has_reported = self.wind_down(running, &phase).await;
+        end.and(has_reported)
     }
 
     /// Shuts the worker down. Waits for the running handlers until the grace period ends, and then for the

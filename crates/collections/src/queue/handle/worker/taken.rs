@@ -3,6 +3,7 @@
 use std::fmt;
 use std::ops::Deref;
 use std::panic::Location;
+use std::pin::pin;
 use std::time::Duration;
 
 use atomix_resource::fencing::{Fencing, FencingToken};
@@ -12,6 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tracing::{Instrument, Span};
 
+use super::Worker;
 use super::attempt::Attempt;
 use super::claim::{Claimant, TaskClaim};
 use super::failure::Failure;
@@ -163,6 +165,27 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
                 None => {}
             }
         }
+    }
+}
+
+impl<T: Serialize + DeserializeOwned> Worker<T> {
+    /// Like [`Worker::run_until`], but `handler` reports each result itself, and is never canceled. The
+    /// `atomix` command uses this method, because it must stop a child process before it gives up a task.
+    #[doc(hidden)]
+    pub async fn run_taken_until(
+        self,
+        stop: impl Future,
+        handler: impl AsyncFn(TakenTask<T>),
+    ) -> Result<(), QueueError> {
+        let (tasks, handler) = (&self.tasks, &handler);
+        let start = |claimed: TaskClaim| async move {
+            match tasks.decode(&claimed.attempt) {
+                Ok(task) => handler(TakenTask { task, claim: ClaimGuard(Some(claimed)) }).await,
+                Err(failure) => return Some(claimed.report(Err(failure))),
+            }
+            None
+        };
+        self.drive(pin!(stop), start).await
     }
 }
 

@@ -85,6 +85,7 @@ impl World {
             attempts: 0,
             has_run: false,
             is_aborted: false,
+            endings: Endings::default(),
             owner: None,
         });
         (self.tasks.len() - 1, true)

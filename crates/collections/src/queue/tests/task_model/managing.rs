@@ -56,7 +56,13 @@ impl World {
                 assert_eq!(ready(self.queue.discard(id)), Ok(removed > 0));
             }
             ("Revive", _) => assert_eq!(ready(self.queue.revive(id)), Ok(self.revive(at))),
-            ("Acquit", _) => self.client.run(Acquit { attempts: vec![(id, attempts)] }),
+            ("Acquit", _) => {
+                let attempt = attempts.saturating_sub(step.pick(&[0, 1]));
+                self.client.run(Acquit { attempts: vec![(id, attempt)] });
+                if state != TaskState::Dead {
+                    self.tasks[at].endings.survived = Some(attempt);
+                }
+            }
             ("Find", _) => {
                 let found = self.client.ask(Find { task: Selector::Key(key.unwrap_or_default().into()) });
                 assert_eq!(found.map(|task| task.id), self.with_key(key));
@@ -78,6 +84,9 @@ impl World {
         let mut found = 0;
         if step.name == "Abort" {
             found = self.remove_all(TaskState::Waiting, &is_chosen);
+            if found == 0 {
+                found = self.remove_all(TaskState::InHand, &|task| task.is_aborted && is_chosen(task));
+            }
             for task in
                 self.tasks.iter_mut().filter(|task| task.state == TaskState::InHand && is_chosen(task))
             {

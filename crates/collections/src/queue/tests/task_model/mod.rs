@@ -2,6 +2,7 @@
 //! step.
 
 mod adding;
+mod crashing;
 mod managing;
 mod working;
 
@@ -16,6 +17,7 @@ use atomix_testkit::loopback::{Loopback, ready};
 use bytes::Bytes;
 use test_histories::{Client, PATH, Step};
 
+use self::crashing::Endings;
 use super::loopback;
 use crate::queue::op::*;
 use crate::queue::{DistributedTaskQueue, Failure, Queue, QueueError, QueueSettings, TakenTask, TaskOptions};
@@ -50,6 +52,7 @@ struct Task {
     attempts: u32,
     has_run: bool,
     is_aborted: bool,
+    endings: Endings,
     owner: Option<Owner>,
 }
 
@@ -171,6 +174,7 @@ impl World {
             "Extend" => self.extend(step),
             "Done" | "Fail" | "Leave" => self.report(step),
             "Pass" => self.pass(),
+            "Crash" => self.crash_loop(step),
             "Cancel" | "Revive" | "Discard" | "Acquit" | "Find" | "FindExtras" => self.manage_one(step),
             "Abort" | "RunNow" => self.control(step),
             "Pop" | "Peek" | "Remove" | "Contains" | "Clear" | "ReviveAll" | "DiscardAll" | "Dead" => {
@@ -349,6 +353,7 @@ fn a_task_queue_does_what_its_model_does() {
         ("Revive", 3),
         ("Pause", 3),
         ("Pass", 16),
+        ("Crash", 4),
     ];
     // These histories have a rate limit, the smallest capacity, large values, and a single attempt.
     test_histories::check_costly(&[0, 1, 3, 14], QueueOperations::LIST, &weights, |limits, steps| {

@@ -24,12 +24,13 @@ impl World {
 
     pub(super) fn claim(&mut self) {
         let taken = ready(self.queue.take_for(Duration::ZERO)).unwrap();
-        let next = self.hand_out();
-        assert_eq!(taken.is_some(), next.is_some());
+        let next = if self.is_quarantined() { None } else { self.hand_out() };
+        assert_eq!(taken.is_some(), next.is_some(), "whether a claim gets a task");
         let Some((at, taken)) = next.zip(taken) else { return };
         let task = &mut self.tasks[at];
         let found = (taken.attempt().id(), taken.attempt().number(), taken.attempt().is_last());
         assert_eq!(found, (task.id, task.attempts, task.is_spent(&self.settings)));
+        assert_eq!(taken.attempt().is_suspect(), task.is_suspect());
         assert_eq!(taken.attempt().waited(), Some(Duration::from_millis(self.now - task.due)));
         let number = self.hand_outs.len();
         task.state = TaskState::InHand;
@@ -132,7 +133,7 @@ impl World {
         self.handed_out_as(number).filter(|at| !self.tasks[*at].is_aborted)
     }
 
-    fn handed_out_as(&self, number: usize) -> Option<usize> {
+    pub(super) fn handed_out_as(&self, number: usize) -> Option<usize> {
         self.tasks.iter().position(|task| task.owner.is_some_and(|owner| owner.number == number))
     }
 
@@ -141,6 +142,7 @@ impl World {
         let owned = self.owned_by(*number);
         assert_eq!(ready(taken.attempt().extend(2 * MS)), Ok(owned.is_some()));
         if let Some(task) = owned.map(|at| &mut self.tasks[at]) {
+            task.endings.all.pop_if(|_| task.state == TaskState::Waiting);
             (task.state, task.due) = (TaskState::InHand, task.due.min(self.now));
             task.owner.as_mut().unwrap().patience_ends = self.now + 2;
         }
@@ -161,6 +163,9 @@ impl World {
         let Some(at) = self.handed_out_as(number) else { return };
         let task = &mut self.tasks[at];
         task.owner = None;
+        if step.name == "Fail" {
+            task.note_ending(false);
+        }
         match (step.name, retry) {
             _ if task.is_aborted => self.remove(at, Outcome::Removed),
             ("Done", _) => self.remove(at, Outcome::Done),
@@ -192,6 +197,7 @@ impl World {
                     self.remove(at, Outcome::Removed);
                     continue;
                 }
+                task.note_ending(false);
                 task.fail(self.now, &self.settings);
             }
             task.owner.take_if(|owner| owner.limit <= self.now);

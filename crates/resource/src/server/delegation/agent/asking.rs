@@ -203,7 +203,8 @@ impl Agent<'_, '_> {
     }
 
     fn open(&mut self, open: &OpenResource) -> OpenReply {
-        if self.registry.kinds.get(open.kind.as_str()).is_none_or(|kind| kind.delegated.is_none()) {
+        let kind = self.registry.kinds.get(open.kind.as_str()).filter(|kind| kind.delegated.is_some());
+        if kind.is_none_or(|kind| kind.makes_offers && !self.registry.is_on(self.cx, Feature::HttpShards)) {
             return OpenReply::UnknownKind;
         }
         self.registry.reconfigure_unused(self.cx, open);
@@ -256,7 +257,7 @@ impl Agent<'_, '_> {
                 self.cancel(instance);
                 self.conclude(&name)
             }
-            (Stage::Asked(_), Standing::Gone | Standing::Revoked) => {
+            (Stage::Asked(_), Standing::Gone | Standing::Revoked | Standing::Aborted) => {
                 let answer = if self.slot(instance).is_some() { Answer::Dismissed } else { Answer::Deleted };
                 self.cancel(instance);
                 answer
@@ -275,7 +276,15 @@ impl Agent<'_, '_> {
         }
         self.session.last_number += 1;
         let (number, until) = (self.session.last_number, self.cx.time());
-        let promised = Promised { number, first_number: number, until, only_poll: None, bytes, loss: None };
+        let promised = Promised {
+            number,
+            first_number: number,
+            until,
+            only_poll: None,
+            bytes,
+            loss: None,
+            watchers: Vec::new(),
+        };
         if let Some(holding) = self.session.holdings.get_mut(&instance) {
             holding.wake(self.cx);
             holding.stage = Stage::Promised(promised);

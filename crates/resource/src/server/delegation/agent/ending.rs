@@ -20,6 +20,7 @@ impl Agent<'_, '_> {
             Err(answer) => return answer,
         };
         let holding = &self.session.holdings[&instance];
+        holding.wake(self.cx);
         if holding.loss().is_some_and(|loss| loss.is_given_back) {
             self.session.retire(instance, None);
             return Answer::Lost;

@@ -2,16 +2,18 @@
 
 mod asking;
 mod ending;
+mod watching;
 
 use std::time::Duration;
 
 use atomix_protocol::client::EndReason;
 use atomix_protocol::envelope::OperationStatus;
+use atomix_protocol::feature::Feature;
 use atomix_protocol::{ClusterTime, InstanceId, SessionId};
 use atomix_session::Context as EntryContext;
 use bytes::Bytes;
 
-use super::session::{Delegate, Lost, Promised, Stage};
+use super::session::{Delegate, Lost, PollId, Promised, Stage};
 use crate::server::registry::Registry;
 use crate::server::registry::journal::Command;
 use crate::server::registry::state::Slot;
@@ -49,7 +51,10 @@ fn validity(now: ClusterTime, until: ClusterTime) -> u64 {
 impl Agent<'_, '_> {
     /// Performs an action that the caller sent through the session `gateway`.
     pub(super) fn act(&mut self, gateway: SessionId, action: Action) -> Answer {
-        self.session.last_request = self.cx.time();
+        // A gateway listens again by itself, so that doesn't show that the caller is alive.
+        if !matches!(action, Action::Listen(_)) {
+            self.session.last_request = self.cx.time();
+        }
         self.sweep();
         match action {
             Action::Close => {
@@ -57,10 +62,12 @@ impl Agent<'_, '_> {
                 Answer::Done
             }
             Action::Renew => Answer::Renewed(self.renew()),
+            Action::Listen(poll) => self.listen(PollId(gateway, poll)),
             Action::Ask(ask, poll) => self.ask(*ask, gateway, poll),
             Action::Contend(ask, poll) => self.contend(*ask, gateway, poll),
             Action::Resume(name, terms, poll) => self.resume(&name, terms, gateway, poll),
             Action::Abandon(name, poll) => self.abandon(&name, gateway, poll),
+            Action::Watch(name, poll) => self.watch(&name, gateway, poll),
             Action::Withdraw(name) => self.withdraw(&name),
             Action::End { name, number, how, call } => self.end(&name, number, how, call),
             Action::Extend(name, number, call) => self.extend(&name, number, &call),
@@ -125,7 +132,7 @@ impl Agent<'_, '_> {
     /// Handles the requests and grants whose deadlines have passed.
     ///
     /// A request that wasn't polled in time is canceled. A lost grant is released once its promise expires,
-    /// and is forgotten some time later.
+    /// and is forgotten some time later. An aborted task is left for the caller to release (L17).
     pub(super) fn sweep(&mut self) {
         let (now, ttl) = (self.cx.time(), self.session.ttl());
         let due = self.session.holdings.iter().filter(|(_, it)| it.due(ttl).is_some_and(|due| due <= now));
@@ -133,8 +140,15 @@ impl Agent<'_, '_> {
             if !self.has_event_capacity() {
                 return;
             }
+            let awaits_caller = self.awaits_caller(instance);
             let Some(holding) = self.session.holdings.get_mut(&instance) else { continue };
             match &mut holding.stage {
+                // The queue publishes no event when it stops waiting, so check again later.
+                Stage::Promised(Promised {
+                    until, loss: Some(Lost { is_given_back: false, .. }), ..
+                }) if awaits_caller => {
+                    *until = now.plus(ttl.max(super::session::LINGER));
+                }
                 Stage::Asked(_) => {
                     // Canceling the request drops its polls, which could make the session expire sooner. Keep
                     // the current expiration time, because the caller may still be waiting for a response and
@@ -199,8 +213,20 @@ impl Agent<'_, '_> {
         state.resources.get(&state.instance_of(self.id, instance)?)
     }
 
+    /// Returns the status of a request. An aborted task counts as gone, because the request can no longer do
+    /// anything with it.
     pub(super) fn standing(&self, instance: InstanceId) -> Standing {
-        self.slot(instance).map_or(Standing::Gone, |slot| slot.machine.standing(self.caller(instance)))
+        match self.slot(instance).map(|slot| slot.machine.standing(self.caller(instance))) {
+            None | Some(Standing::Aborted) => Standing::Gone,
+            Some(standing) => standing,
+        }
+    }
+
+    /// Returns whether a queue is waiting to hear that the handler of an aborted task has stopped. Only the
+    /// caller knows that, because a handler may keep running after its promise has expired.
+    fn awaits_caller(&self, instance: InstanceId) -> bool {
+        let is_aborted = |slot: &Slot| slot.machine.standing(self.caller(instance)) == Standing::Aborted;
+        self.slot(instance).is_some_and(is_aborted) && self.registry.is_on(self.cx, Feature::LossNotices)
     }
 
     /// Applies a command to the resource behind `instance`, and returns the response. The command is rejected

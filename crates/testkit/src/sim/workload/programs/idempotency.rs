@@ -1,5 +1,7 @@
 //! A workload for idempotency keys. Clients increment a counter, and also retry recent requests, including
 //! those of other clients. Each key must take effect at most once.
+//!
+//! Most keys are numbered, so a retry may arrive after a later write has replaced its record.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,6 +18,8 @@ const PATH: &str = "/sim/current/keyed";
 const ROUNDS: usize = 10;
 /// Number of the latest keys that clients repeat.
 const RECENT: u64 = 4;
+/// Number of writers that take turns. The keys of the first one have no numbers.
+const WRITERS: u64 = 3;
 
 /// The keys that all clients share.
 #[derive(Default)]
@@ -36,13 +40,14 @@ impl Keys {
 impl User {
     pub(super) async fn repeat_writes(&mut self) -> Pass {
         let number = DistributedLong::open(&self.session, PATH).await?;
-        for _ in 0..ROUNDS {
+        for round in 0..ROUNDS {
             self.think().await?;
             let restores = self.results.lock().restores;
             let key = self.draw_key();
             let closes = self.random.chance(0.1);
             let session = self.session.clone();
-            let request = KeyedRequest::new(&[&key.to_le_bytes()], &[]);
+            // The first request is like that of a gateway that has missed the end of an upgrade.
+            let request = request_for(key, round > 0);
             let answering = async {
                 if closes {
                     let finding = request.close(&*session, PATH, Bytes::new()).await?;
@@ -90,6 +95,14 @@ impl User {
         let Some(sum) = answer.filter(|_| first.is_none()) else { return Ok(()) };
         check!(Invariant::ResourceGuarantees, sum as u64 <= count, "{count} keys have added {sum}")?;
         self.check_unique(PATH, sum as u64)
+    }
+}
+
+fn request_for(key: u64, sends_number: bool) -> KeyedRequest {
+    let request = KeyedRequest::new(&[&key.to_le_bytes()], &[]);
+    match key % WRITERS {
+        0 => request,
+        writer => request.numbered(&[&writer.to_le_bytes()], key, sends_number),
     }
 }
 

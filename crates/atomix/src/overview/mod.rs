@@ -31,12 +31,16 @@
 //! The leader responds to these calls. A long list is fetched in pages, and each page is a separate
 //! linearizable read.
 
+mod attribution;
+
 pub use atomix_protocol::introduction::{Introduction, TEXT_BYTES, quoted};
 pub use atomix_protocol::overview::{ClientInfo, Elapsed, Participant, Role, SessionSummary};
 use atomix_protocol::overview::{ListParticipants, ListSessions, Page, Position, Selection};
 use atomix_protocol::sizes::{ListSizes, SizesPage};
 use atomix_resource::{Bytes, is_valid_path};
 
+#[doc(hidden)]
+pub use self::attribution::GATEWAY_LABEL;
 use crate::{Atomix, Consistency, Error, ResourceError, ResourceSize, SessionId};
 
 /// An open session, together with everything that it holds, waits for and watches.
@@ -70,10 +74,15 @@ impl Atomix {
     /// If the cluster has ACL rules, you need the `manage` permission at `/` to see all sessions. Without it,
     /// you see only the sessions that authenticated with the same name as this client.
     ///
+    /// The requests of a busy process that uses HTTP count toward the oldest session that it has opened, rather
+    /// than toward the gateway's session that carries them.
+    ///
     /// # Errors
     /// Fails if the cluster can't be reached.
     pub async fn sessions(&self) -> Result<Vec<SessionSummary>, Error> {
-        self.sessions_between(SessionId(0), SessionId(u64::MAX)).await
+        let mut sessions = self.sessions_between(SessionId(0), SessionId(u64::MAX)).await?;
+        attribution::attribute(&mut sessions);
+        Ok(sessions)
     }
 
     /// Returns `true` if this client is allowed to see every client's sessions when it calls
@@ -98,7 +107,11 @@ impl Atomix {
         participants.sort_by(|a, b| (a.role, &a.path).cmp(&(b.role, &b.path)));
         // Fetch the summary last. If the session is still open at that point, it was also open while we read
         // the participants, so their list is complete.
-        let summary = self.sessions_between(session, session).await?.pop();
+        let mut summary = self.sessions_between(session, session).await?.pop();
+        if summary.as_ref().and_then(attribution::process_of).is_some() {
+            // This session's counts depend on the other sessions of its process.
+            summary = self.sessions().await?.into_iter().find(|other| other.client.session == session);
+        }
         Ok(summary.map(|summary| SessionDetails { summary, participants }))
     }
 

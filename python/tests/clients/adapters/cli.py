@@ -1,0 +1,211 @@
+"""The adapter for the command line.
+
+A command such as `atomix lock run` starts this script again as its program, which then serves that scope.
+"""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from typing import Any
+
+from .blocking_runtime import Scope, open_scope, run_callers
+
+ERRORS = {1: "not-done", 3: "not-done", 4: "unknown", 5: "lost", 10: "unmet"}
+TOKENS = {"lock": "ATOMIX_LOCK_TOKEN", "tasks": "ATOMIX_TASK_TOKEN", "shards": "ATOMIX_SHARD_TOKEN"}
+EXIT_CODES = {"done": 0, "fail": 70, "dead": 65, "postpone": 75}
+
+
+class Failed(Exception):
+    """A command failed. The argument is the protocol's name for the error."""
+
+
+class Adapter:
+    def __init__(self, settings: dict[str, Any]) -> None:
+        self.settings = settings
+        self.path = settings["path"]
+        options = [f"--cluster={settings['cluster']}", f"--timeout={settings['timeout']}s"]
+        self.atomix = [settings["binary"], *options]
+        tokens = {kind: os.getenv(variable) for kind, variable in TOKENS.items()}
+        self.guards = [self.part(f"{kind} held", kind, token=int(it)) for kind, it in tokens.items() if it]
+
+    def serve(self, **greeting: object) -> str:
+        with open_scope(self.settings["runner"], **greeting) as scope:
+            while (command := scope.next())["op"] != "return":
+                try:
+                    scope.send({"ok": self.call(command, scope)})
+                except Failed as error:
+                    scope.send({"error": str(error)})
+            return str(command["result"])
+
+    def call(self, command: Any, scope: Scope) -> object:
+        match command["op"]:
+            case "put" | "add" | "submit" | "publish" | "set_add" | "multimap_put" | "push" if self.guards:
+                # Only a transaction can depend on a guard.
+                self.commit([command])
+            case "get":
+                return self.run("map", "get", f"{self.path}/map", command["key"])
+            case "put":
+                self.run("map", "put", f"{self.path}/map", command["key"], command["value"])
+            case "add":
+                self.run("long", "add", f"{self.path}/counter", "1")
+            case "submit":
+                self.run("tasks", "submit", f"{self.path}/tasks", command["task"])
+            case "publish":
+                self.run("topic", "publish", f"{self.path}/topic", command["message"])
+            case "transact":
+                self.transact()
+            case "lock":
+                self.run("lock", "run", f"{self.path}/lock", *self.job("lock"))
+            case "work":
+                options = [f"--concurrency={command['concurrency']}", f"--dead-on={EXIT_CODES['dead']}"]
+                options.append(f"--postpone-on={EXIT_CODES['postpone']}=1ms")
+                self.run("tasks", "work", f"{self.path}/tasks", *options, *self.job("task"))
+            case "join":
+                options = [
+                    f"--shards={command['shards']}",
+                    f"--member={command['name']}",
+                    "--restart-grace=0s",
+                ]
+                self.run("shards", "run", f"{self.path}/shards", *options, *self.job("shard"))
+            case "await_loss" | "await_stop":
+                signal.pause()
+            case "watch" | "subscribe" as stream:
+                getattr(self, stream)(scope)
+            case _:
+                return self.call_resource(command)
+        return None
+
+    def call_resource(self, command: Any) -> object:
+        match command["op"]:
+            case "set_add":
+                return self.succeeds("set", "add", f"{self.path}/set", command["value"])
+            case "multimap_put":
+                return self.succeeds("multimap", "put", f"{self.path}/multimap", "k", command["value"])
+            case "push":
+                self.run("queue", "push", f"{self.path}/queue", command["value"])
+            case "pop":
+                return self.run("queue", "pop", f"{self.path}/queue").strip()
+            case "next_id":
+                return self.run("ids", "next", f"{self.path}/ids").strip()
+            case "set_permits":
+                return int(
+                    self.run("semaphore", "set", f"{self.path}/semaphore", f"--permits={command['permits']}")
+                )
+            case "schedule":
+                self.run("tasks", "schedule", f"{self.path}/tasks", "s", "tick", "--every=1s")
+            case _:
+                raise ValueError(f"{command} isn't valid here")
+        return None
+
+    def succeeds(self, *words: str) -> bool:
+        """Runs a command that answers "no" with the exit code 1."""
+        try:
+            self.run(*words)
+        except Failed as error:
+            if str(error) != "not-done":
+                raise
+            return False
+        return True
+
+    def job(self, kind: str) -> list[str]:
+        program = [sys.executable, "-S", "-m", "tests.clients.adapters.cli", json.dumps(self.settings), kind]
+        return [f"--session-timeout={self.settings['session_timeout']}s", "--", *program]
+
+    def run(self, *words: str) -> str:
+        ended = subprocess.run([*self.atomix, *words], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
+        if ended.returncode:
+            raise Failed(ERRORS.get(ended.returncode, "other"))
+        return ended.stdout.decode()
+
+    def transact(self) -> None:
+        commands = []
+        with open_scope(self.settings["runner"], scope="transaction") as scope:
+            while (command := scope.next())["op"] != "return":
+                commands.append(command)
+                scope.send({"ok": None})
+        if command["result"] != "done":
+            raise Failed("not-done")
+        self.commit(commands)
+
+    def commit(self, commands: list[Any]) -> None:
+        conditions = [self.part_for(it) for it in commands if it["op"] == "require_absent"]
+        changes = [self.part_for(it) for it in commands if it["op"] != "require_absent"]
+        try:
+            self.run("txn", json.dumps({"if": self.guards + conditions, "then": changes}))
+        except Failed as error:
+            raise Failed("lost") if str(error) == "unmet" and not conditions else error from None
+
+    def part_for(self, command: Any) -> dict[str, Any]:
+        match command["op"]:
+            case "require_absent":
+                return self.part("map absent", "map", key=command["key"])
+            case "put":
+                return self.part("map put", "map", key=command["key"], value=command["value"])
+            case "add":
+                return self.part("long add", "counter", value=1)
+            case "submit":
+                return self.part("tasks submit", "tasks", value=command["task"])
+            case "publish":
+                return self.part("topic publish", "topic", value=command["message"])
+            case "set_add":
+                return self.part("set add", "set", value=command["value"])
+            case "multimap_put":
+                return self.part("multimap put", "multimap", key="k", value=command["value"])
+            case "push":
+                return self.part("queue push", "queue", value=command["value"])
+        raise ValueError(f"{command} isn't valid in a transaction")
+
+    def part(self, op: str, name: str, **fields: object) -> dict[str, Any]:
+        return {"op": op, "path": f"{self.path}/{name}", **fields}
+
+    def follow(self, *words: str) -> Iterator[str]:
+        """Yields the lines that a command prints, including those on standard error."""
+        line = [*self.atomix, *words, "--json"]
+        with subprocess.Popen(line, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
+            yield from process.stdout or ()
+
+    def watch(self, scope: Scope) -> None:
+        for line in self.follow("map", "watch", f"{self.path}/map", "--sync"):
+            match json.loads(line) if line.startswith("{") else None:
+                case {"kind": "restart" | "synced" as kind}:
+                    scope.send({"ok": [kind]})
+                case {"kind": "removed", "key": key}:
+                    scope.send({"ok": ["remove", key]})
+                case {"key": key, "new": value}:
+                    scope.send({"ok": ["put", key, value]})
+
+    def subscribe(self, scope: Scope) -> None:
+        # The command reports a gap by exiting.
+        event = "subscribed"
+        while True:
+            for line in self.follow("topic", "follow", f"{self.path}/topic"):
+                if line.startswith('"'):
+                    scope.send({"ok": ["message", json.loads(line)]})
+                elif line.rstrip().endswith(f"following {self.path}/topic"):
+                    scope.send({"ok": [event]})
+            event = "gap"
+
+
+def main() -> None:
+    adapter = Adapter(json.loads(sys.argv[1]))
+    match sys.argv[2:]:
+        case ["lock"]:
+            ending = adapter.serve(scope="lock", token=int(os.environ["ATOMIX_LOCK_TOKEN"]))
+        case ["task"]:
+            task, attempt = os.environ["ATOMIX_TASK"], int(os.environ["ATOMIX_TASK_ATTEMPT"])
+            ending = adapter.serve(scope="task", task=task, attempt=attempt)
+        case ["shard"]:
+            shard, token = int(os.environ["ATOMIX_SHARD"]), int(os.environ["ATOMIX_SHARD_TOKEN"])
+            ending = adapter.serve(scope="shard", shard=shard, token=token)
+        case _:
+            run_callers(lambda: adapter.serve(scope="caller"))
+            # The runner is gone, so stop the commands too. It made this process the leader of their group.
+            os.killpg(os.getpid(), signal.SIGKILL)
+    sys.exit(EXIT_CODES[ending])
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,152 @@
+"""The adapter for Python. It never passes a guard to a write, because Python fences implicitly."""
+
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+from atomix_client import AtomixError, Dead, Fenced, Lost, NotDone, Postpone, Synced, Unknown, Unmet
+from atomix_client.aio import Attempt, Client, Guard, Shard, Transaction
+from tests.clients.adapters import blocking_runtime as threads
+from tests.clients.adapters.asyncio_runtime import Scope, open_scope, run_callers
+from tests.clients.adapters.python_resources import call_resource
+
+ERRORS = {Unknown: "unknown", Lost: "lost", Fenced: "lost", Unmet: "unmet", NotDone: "not-done"}
+
+
+@dataclass
+class User:
+    notes: list[str]
+
+
+def with_note(note: str, user: User | None) -> User:
+    return User([*(user.notes if user else []), note])
+
+
+class Adapter:
+    def __init__(self, settings: dict[str, Any]) -> None:
+        timeouts = {name: settings[name] for name in ("timeout", "session_timeout")}
+        self.runner = settings["runner"]
+        self.path = path = settings["path"]
+        self.client = Client(settings["url"], **timeouts)
+        self.map = self.client.map(f"{path}/map", str)
+        self.users = self.client.map(f"{path}/users", User)
+        self.counter = self.client.number(f"{path}/counter")
+        self.tasks = self.client.task_queue(f"{path}/tasks", str)
+        self.lock = self.client.lock(f"{path}/lock")
+        self.topic = self.client.topic(f"{path}/topic", str)
+
+    async def serve(self, guard: Guard | None, **greeting: object) -> str:
+        """Opens a scope and runs its commands. Returns how the runner wants it to end."""
+        async with open_scope(self.runner, **greeting) as scope:
+            while (command := await scope.next())["op"] != "return":
+                if command["op"] == "await_loss" and guard:
+                    await guard.lost()
+                    guard.check()
+                if command["op"] == "await_stop" and isinstance(guard, Shard):
+                    await guard.stopping()
+                    return "done"
+                try:
+                    scope.send({"ok": await self.call(command, scope, guard)})
+                except (AtomixError, RuntimeError) as error:
+                    name = next((name for kind, name in ERRORS.items() if isinstance(error, kind)), "other")
+                    scope.send({"error": name, "text": repr(error)})
+            return str(command["result"])
+
+    async def call(self, command: Any, scope: Scope, guard: Guard | None) -> object:
+        match command["op"]:
+            case "get":
+                return await self.map.get(command["key"])
+            case "put":
+                await self.map.put(command["key"], command["value"])
+            case "add":
+                await self.counter.add()
+            case "update":
+                await self.users.update(command["key"], partial(with_note, command["note"]))
+            case "submit":
+                await self.tasks.submit(command["task"])
+            case "publish":
+                await self.topic.publish(command["message"])
+            case "transact":
+                await self.client.transact(partial(self.run_transaction, guard))
+            case "lock":
+                async with self.lock as held:
+                    await self.serve(held, scope="lock", token=held.token)
+            case "work":
+                await self.tasks.worker(self.handle, concurrency=command["concurrency"]).run()
+            case "join":
+                shards = self.client.shards(f"{self.path}/shards", command["shards"], str)
+                await shards.member(command["name"], "", grace=0).run(self.own)
+            case "block":
+                with threads.open_scope(self.runner, scope="blocked") as blocked:
+                    blocked.next()
+            case "watch" | "view" | "subscribe" as stream:
+                await getattr(self, stream)(scope)
+            case _:
+                return await call_resource(self.client, self.path, command)
+        return None
+
+    async def handle(self, attempt: Attempt[str]) -> None:
+        match await self.serve(attempt, scope="task", task=attempt.data, attempt=attempt.number):
+            case "fail":
+                raise RuntimeError("the scenario says so")
+            case "dead":
+                raise Dead
+            case "postpone":
+                raise Postpone(after=0.001)
+
+    async def own(self, shard: Shard) -> None:
+        await self.serve(shard, scope="shard", shard=shard.id, token=shard.token)
+
+    async def run_transaction(self, guard: Guard | None, txn: Transaction) -> None:
+        async with open_scope(self.runner, scope="transaction") as scope:
+            while (command := await scope.next())["op"] != "return":
+                scope.send({"ok": await self.call_within(txn, command, guard)})
+        if command["result"] != "done":
+            raise NotDone("the scenario says so")
+
+    async def call_within(self, txn: Transaction, command: Any, guard: Guard | None) -> object:
+        match command["op"]:
+            case "get":
+                return await self.map.within(txn).get(command["key"])
+            case "put":
+                self.map.within(txn).put(command["key"], command["value"])
+            case "add":
+                self.counter.within(txn).add()
+            case "update":
+                await self.users.within(txn).update(command["key"], partial(with_note, command["note"]))
+            case "submit":
+                self.tasks.within(txn).submit(command["task"])
+            case "require_absent":
+                self.map.within(txn).require_absent(command["key"])
+            case "complete" if isinstance(guard, Attempt):
+                guard.within(txn).done()
+            case "put_outside":
+                await self.map.put(command["key"], command["value"])
+            case _:
+                raise ValueError(f"{command} isn't valid here")
+        return None
+
+    async def watch(self, scope: Scope) -> None:
+        async for change in self.map.watch(syncing=True):
+            if isinstance(change, Synced):
+                scope.send({"ok": ["synced"]})
+            elif change.kind == "removed":
+                scope.send({"ok": ["remove", change.key]})
+            else:
+                scope.send({"ok": ["put", change.key, change.value]})
+
+    async def view(self, scope: Scope) -> None:
+        async with self.map.view() as view:
+            while True:
+                scope.send({"ok": view.copy()})
+                await view.changed()
+
+    async def subscribe(self, scope: Scope) -> None:
+        async with self.topic.subscribe(on_gap=lambda: scope.send({"ok": ["gap"]})) as messages:
+            scope.send({"ok": ["subscribed"]})
+            async for message in messages:
+                scope.send({"ok": ["message", message]})
+
+
+def main(settings: dict[str, Any]) -> None:
+    run_callers(partial(Adapter(settings).serve, None, scope="caller"))

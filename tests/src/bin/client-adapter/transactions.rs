@@ -1,0 +1,59 @@
+//! Runs the commands of transactions.
+
+use atomix::{Error, Transaction};
+use serde_json::{Value, json};
+
+use crate::Adapter;
+use crate::calls::{Guards, with_note};
+use crate::scope::{Command, Ending, Scope};
+
+impl Adapter {
+    /// Opens a scope for each run of the transaction's closure.
+    pub(crate) async fn transact(&'static self, guards: &Guards) -> Result<(), Error> {
+        let closure = |txn: Transaction| async move {
+            require(&txn, guards);
+            let mut scope = Scope::open(&self.runner, json!({"scope": "transaction"})).await;
+            loop {
+                match scope.next().await {
+                    Command::Return { result: Ending::Done } => return Ok(()),
+                    Command::Return { .. } => return Err(Error::Settings("the scenario says so".into())),
+                    command => scope.reply(Ok(self.within(&txn, command, guards).await?)).await,
+                }
+            }
+        };
+        Transaction::try_run(closure).await
+    }
+
+    /// Makes one write in a transaction that requires all of `guards`.
+    pub(crate) async fn commit_alone(&self, command: Command, guards: &Guards) -> Result<Value, Error> {
+        let txn = Transaction::new();
+        require(&txn, guards);
+        let result = self.within(&txn, command, guards).await?;
+        txn.commit().await?;
+        Ok(result)
+    }
+
+    async fn within(&self, txn: &Transaction, command: Command, guards: &Guards) -> Result<Value, Error> {
+        match command {
+            Command::Get { key } => return Ok(json!(self.map.within(txn).get(&key).await?)),
+            Command::Put { key, value } => _ = self.map.within(txn).put(&key, &value),
+            Command::Add => _ = self.counter.within(txn).add(1),
+            Command::Update { key, note } => {
+                self.users.within(txn).update(&key, |user| with_note(user, &note)).await?;
+            }
+            Command::Submit { task } => _ = self.tasks.within(txn).submit(&task),
+            Command::Publish { message } => _ = self.topic.within(txn).publish(&message),
+            Command::RequireAbsent { key } => _ = self.map.within(txn).require_absent(&key),
+            Command::Complete => guards.attempt.as_ref().expect("a handler").within(txn).done(),
+            Command::PutOutside { key, value } => _ = self.map.put(&key, &value).await?,
+            other => panic!("{other:?} isn't valid in a transaction"),
+        }
+        Ok(Value::Null)
+    }
+}
+
+fn require(txn: &Transaction, guards: &Guards) {
+    for token in &guards.tokens {
+        txn.require_held(token);
+    }
+}
