@@ -28,7 +28,8 @@ async def test_a_session_polls_for_losses_once_it_holds_a_task(
         attempts: list[Attempt[int]] = []
         for number in range(3):
             await jobs.submit(number)
-            assert (attempt := await far.task_queue(path, int).take(WAIT))
+            attempt = await far.task_queue(path, int).take(WAIT)
+            assert attempt
             attempts.append(attempt)
         for attempt in attempts:
             assert attempt.is_valid and await jobs.abort(attempt.id)
@@ -36,9 +37,7 @@ async def test_a_session_polls_for_losses_once_it_holds_a_task(
         assert count(relay, RENEWAL) == 0
 
 
-async def test_the_poll_also_reports_the_loss_of_another_grant(
-    atomix: Client, dev: Dev, path: str
-) -> None:
+async def test_the_poll_also_reports_the_loss_of_another_grant(atomix: Client, dev: Dev, path: str) -> None:
     await atomix.task_queue(path, int).submit(1)
     async with Client(dev.url, session_timeout=LONG) as far:
         attempt = await far.task_queue(path, int).take(WAIT)

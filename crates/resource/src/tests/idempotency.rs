@@ -156,7 +156,7 @@ fn m11_records_expire_in_steps_and_not_early() {
 #[test]
 fn m11_a_full_table_refuses_new_keys_and_keeps_the_old_ones() {
     // With this feature, the servers would drop the large notes. Old logs must replay without that.
-    let registry = registry().as_of(atomix_protocol::feature::Feature::NumberedWrites.name(), 0);
+    let registry = registry().as_of(Feature::NumberedWrites.name(), 0);
     let mut bare = Bare { registry, ..bare() };
     let instance = bare.desk(ADA, "/a");
     let sit = |key| keyed(key, Bytes::new(), Some(operation(instance, 1, &[])));

@@ -418,7 +418,7 @@ mod tests {
         let delegate = [&[63, 0][..], &secret, &caller, &[3, 4, 5, 6, 7]].concat();
         assert_eq!(Command::Delegate(terms).encode(), delegate);
         let asked = [1, b'q', 1, 1, 9, 0, 2, 1, 9, 3, 1, 9, 1, 8, 4, 6];
-        let actions: [(_, &[&[u8]]); 10] = [
+        let actions: [(_, &[&[u8]]); 11] = [
             (Action::Renew, &[&[0]]),
             (Action::Close, &[&[1]]),
             (Action::Ask(ask().into(), POLL), &[&[2], NAME, &[0; 16], &asked]),

@@ -175,7 +175,6 @@ class Attempt(Guard, Generic[V]):
         with self._meter.reporting("failed" if self._has_begun else "unreadable"):
             self._call(self._grants.report(self._holding, "fail", body))
 
-    @_bridge.runs_in_caller
     def postpone(self, delay: Duration, reason: str = "the handler postponed the task") -> None:
         """Ends this attempt, and runs the task again after `delay` without using up an attempt.
 
@@ -185,7 +184,7 @@ class Attempt(Guard, Generic[V]):
             NotDone: The server is too old to postpone a task. The client releases the task instead, at its
                 next session renewal. The other errors are the same as for `fail`.
         """
-        return self.fail(Postpone(reason, after=delay))
+        self.fail(Postpone(reason, after=delay))
 
     @_bridge.runs_in_caller
     def release(self) -> None:

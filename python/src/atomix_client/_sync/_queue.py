@@ -133,7 +133,6 @@ class Taken(Grant, Generic[V]):
         """The number of times the item has been delivered, including this delivery."""
         return int(self._holding.grant["attempt"])
 
-    @_bridge.runs_in_caller
     def done(self) -> None:
         """Marks the item as processed, which removes it from the queue.
 
@@ -144,15 +143,11 @@ class Taken(Grant, Generic[V]):
         """
         check_outside_transaction(self._link, "this completion of an item")
         self._leave_scope()
-        return self._done()
-
-    def _done(self) -> None:
         self._call(self._grants.report(self._holding, "done"))
 
-    @_bridge.runs_in_caller
     def fail(self) -> None:
         """Returns the item to its position in the queue, and counts the attempt. So does `release`."""
-        return self.release()
+        self.release()
 
     def _leave(self, error: BaseException | None) -> None:
         if error is None and not self._holding.is_ended:

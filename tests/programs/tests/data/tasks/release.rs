@@ -93,7 +93,7 @@ impl Rollout {
         if now() < upgrade {
             let _release = ledger.old_release();
             let old = atomix.task_queue::<OldJob>(QUEUE, self.old_settings).await?;
-            run(&Service::open(program, ledger, Some(upgrade)).await?, &old).await?;
+            Box::pin(run(&Service::open(program, ledger, Some(upgrade)).await?, &old)).await?;
         }
         let service = Service::open(program, ledger, None).await?;
         // An old release that opens the empty queue may bring its settings back.
@@ -101,7 +101,7 @@ impl Rollout {
         service.tasks.configure(new_settings()).await?;
         mark("release.configured");
         ledger.has_new_settings.update(|has| has || is_final);
-        run(&service, &service.tasks).await
+        Box::pin(run(&service, &service.tasks)).await
     }
 }
 
