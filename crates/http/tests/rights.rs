@@ -111,7 +111,8 @@ async fn rights_at_another_prefix_open_no_resource() {
                 if path.contains("/take/") { caller.with("idempotency-key", "1") } else { caller.clone() };
             let reply = caller.send(&method.to_uppercase(), &uri, body).await;
             // A release needs no right, and the session has got no grant that it could name.
-            let reports = ["/done/", "/extend/", "/tasks/fail/", "/postpone/", "/shards/fail/"];
+            let reports =
+                ["/done/", "/extend/", "/tasks/fail/", "/postpone/", "/shards/fail/", "/queues/release/"];
             let is_report = reports.iter().any(|step| path.contains(step));
             if reply.status != if uri.contains("&grant=") && !is_report { 404 } else { 403 } {
                 wrong.push(format!("{method} {uri}: {}", reply.json));

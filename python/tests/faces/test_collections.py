@@ -149,6 +149,19 @@ async def test_a_queue_returns_an_item_that_was_not_finished(atomix: Client, pat
     assert await queue.pop() == 2 and await queue.is_empty()
 
 
+async def test_an_item_that_the_application_never_saw_keeps_its_attempt(atomix: Client, path: str) -> None:
+    queue = atomix.queue(path, int)
+    await queue.push(1)
+    unseen = await queue.take(WAIT)
+    assert unseen
+    # This is the state of a take that was interrupted just as its item arrived.
+    unseen._holding.is_spent = False
+    await unseen.release()
+    again = await queue.take(WAIT)
+    assert again and again.attempts == 1
+    await again.done()
+
+
 async def test_an_item_is_kept_through_renewals_and_returns_with_its_session(dev: Dev, path: str) -> None:
     async with Client(dev.url) as other:
         async with Client(dev.url, session_timeout=SHORT) as atomix:

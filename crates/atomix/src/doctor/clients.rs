@@ -37,10 +37,13 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &m
     });
     let sessions = sessions.map(|busy| {
         let id = busy.client.session;
-        let remedy = format!(
-            "run `atomix session show {id}` to see what it is using; if it is misbehaving, stop it with \
-                 `atomix session end {id}`"
-        );
+        // An HTTP process would lose its locks with its session, but could keep sending requests.
+        let stop = match crate::overview::attribution::process_of(busy) {
+            Some(_) => "fix or stop that application".into(),
+            None => format!("stop it with `atomix session end {id}`"),
+        };
+        let remedy =
+            format!("run `atomix session show {id}` to see what it is using; if it is misbehaving, {stop}");
         Finding::new(Severity::Warning, Subject::BusyClient, &rate(busy), &remedy)
     });
     add_first(sessions.chain(clients), findings);

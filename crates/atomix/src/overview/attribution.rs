@@ -16,7 +16,7 @@ pub const GATEWAY_LABEL: &str = "HTTP gateway";
 /// A process that uses HTTP. It includes the authenticated name, so that a client can't blame its requests on
 /// another one.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Process<'a> {
+pub(crate) struct Process<'a> {
     name: Option<&'a str>,
     program: &'a str,
     host: &'a str,
@@ -24,7 +24,7 @@ pub(super) struct Process<'a> {
 }
 
 /// Returns the process for which a gateway opened a session, and whether the session is the gateway's own.
-pub(super) fn process_of(session: &SessionSummary) -> Option<(Process<'_>, bool)> {
+pub(crate) fn process_of(session: &SessionSummary) -> Option<(Process<'_>, bool)> {
     // Native clients report a version.
     let reported = session.client.reported.as_ref().filter(|reported| reported.version.is_empty())?;
     let name = session.client.name.as_deref();

@@ -31,7 +31,7 @@
 //! The leader responds to these calls. A long list is fetched in pages, and each page is a separate
 //! linearizable read.
 
-mod attribution;
+pub(crate) mod attribution;
 
 pub use atomix_protocol::introduction::{Introduction, TEXT_BYTES, quoted};
 pub use atomix_protocol::overview::{ClientInfo, Elapsed, Participant, Role, SessionSummary};

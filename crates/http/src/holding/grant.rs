@@ -69,11 +69,13 @@ pub(super) enum Ending {
     Release,
     Done,
     Fail(Failure, Retry),
+    /// Returns an item without counting the attempt, which `Release` would.
+    Return,
 }
 
 impl Ending {
     /// The name of each `Ending` variant, indexed by the result of `code`.
-    pub(super) const NAMES: [&str; 4] = ["released", "done", "failed", "postponed"];
+    pub(super) const NAMES: [&str; 5] = ["released", "done", "failed", "postponed", "returned"];
 
     /// Returns the number that represents this variant in a delegated session's stored state.
     pub(super) fn code(&self) -> u8 {
@@ -82,6 +84,7 @@ impl Ending {
             Ending::Done => atomix::resource::delegation::DONE,
             Ending::Fail(_, Retry::Postponed(_)) => 3,
             Ending::Fail(..) => 2,
+            Ending::Return => 4,
         }
     }
 }

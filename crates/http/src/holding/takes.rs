@@ -29,6 +29,7 @@ use crate::request::{At, NoParams, Params};
 pub(super) fn routes() -> Routes {
     let items =
         Routes::new().routes(routes!(take_item)).routes(routes!(finish_item)).routes(routes!(fail_item));
+    let items = items.routes(routes!(release_item));
     let tasks =
         Routes::new().routes(routes!(take_task)).routes(routes!(finish_task)).routes(routes!(fail_task));
     let tasks = tasks.routes(routes!(postpone_task)).routes(routes!(stop_taking_tasks));
@@ -176,6 +177,17 @@ async fn fail_item(
     Params(params): Params<TakenGrant>,
 ) -> Result<StatusCode, Rejection> {
     report(request, Kind::Item, &path, params, Ending::Release).await
+}
+
+/// Returns an item to its position in the queue without counting the attempt.
+#[utoipa::path(post, path = "/v1/queues/release/{*path}", tag = "queues", params(At, TakenGrant, SessionHeader),
+    responses((status = 204, description = "The session no longer holds the item")))]
+async fn release_item(
+    request: Result<SessionRequest>,
+    At(path): At,
+    Params(params): Params<TakenGrant>,
+) -> Result<StatusCode, Rejection> {
+    report(request, Kind::Item, &path, params, Ending::Return).await
 }
 
 /// Takes the next task that is due.

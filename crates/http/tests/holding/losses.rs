@@ -55,7 +55,8 @@ async fn keep_renewing(worker: &Http, seconds: u64) -> Value {
 
 #[test]
 fn l17_an_aborted_task_holds_up_its_group_while_its_worker_lives() {
-    check_rows(["release", "done", "second abort", "time limit", "expiry", "close"], async |&ending| {
+    let endings = ["release", "done", "second abort", "repeated take", "time limit", "expiry", "close"];
+    check_rows(endings, async |&ending| {
         let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
         let settings = QueueSettings::default().time_limit(Duration::from_secs(60));
         let _tasks = atomix.task_queue::<u32>("/t", settings).await.unwrap();
@@ -70,6 +71,7 @@ fn l17_an_aborted_task_holds_up_its_group_while_its_worker_lives() {
         match ending {
             "release" | "done" => drop(worker.post(&format!("/v1/tasks/{ending}/t?grant={grant}"), "").await),
             "second abort" => drop(http.post(ABORT, "").await.ok()),
+            "repeated take" => assert_ne!(take(&worker, "first").await.status, 200),
             "time limit" => drop(keep_renewing(&worker, 40).await),
             "expiry" => sleep_ms(2 * SHORT).await,
             _ => drop(worker.delete(CURRENT).await.ok()),

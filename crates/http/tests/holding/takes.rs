@@ -205,6 +205,10 @@ async fn an_item_stays_in_its_queue_until_it_is_done() {
     let returned = queue.take().await.unwrap();
     assert_eq!((*returned, returned.returned()), (7, Some(Returned::Failed)));
     drop(returned);
+    let unused = take("c").await.ok();
+    for _ in 0..2 {
+        worker.post(&format!("/v1/queues/release/q?grant={}", unused["grant"]), "").await.ok();
+    }
     let third = take("b").await.ok();
     assert_eq!(json!([third["data"], third["attempt"]]), json!([7, 3]));
     worker.post(&format!("/v1/queues/done/q?grant={}", third["grant"]), "").await.ok();

@@ -85,7 +85,8 @@ class Holding:
         self.is_completing = False
         """Whether a transaction may have completed the task."""
         self.is_spent = False
-        """Whether the task's only allowed attempt started. If so, abandoning the task fails the attempt."""
+        """Whether the application has received an item, or started a task's only allowed attempt. If so,
+        abandoning it fails the attempt."""
         self.return_delay = 0.0
         """Seconds to wait before releasing an abandoned task, which delays the task's next run."""
         self.obstacle: str | None = None
@@ -135,7 +136,7 @@ class Holding:
         with self._lock:
             if self.loss() is None:
                 self.valid_until = max(self.valid_until, sent + grant["valid_for_ms"] / 1000)
-                self.kept_until = max(self.valid_until, session_until if self.slot.take else 0)
+                self.kept_until = max(self.valid_until, session_until if self.slot.kind == "task" else 0)
                 if not self.can_lapse:
                     self.kept_until = math.inf
                 self.obstacle = None

@@ -18,7 +18,7 @@ from .grants import Grants
 from .ids import IdBlocks
 from .job import STALLED, Job
 from .limiting import Limiters
-from .loop import post, spawn
+from .loop import post, process_key, spawn
 from .session import CLOSING_TIME
 from .settings import Settings
 from .updates import Updates
@@ -85,7 +85,7 @@ class Link:
         self.is_cluster: dict[str | None, bool] = {}
         """For each cluster ID that we have asked about, whether it belongs to this client's cluster."""
         self._has_shell_url = is_url_implicit and not isolation.is_url_replaced
-        self._by_process: dict[int, Connection] = {}
+        self._by_process: dict[tuple[int, int], Connection] = {}
         finalize(self, _hang_up, self._by_process).atexit = False
 
     @property
@@ -101,16 +101,16 @@ class Link:
         return self._connection().close()
 
     def _connection(self) -> Connection:
-        pid = os.getpid()
-        return self._by_process.get(pid) or self._by_process.setdefault(pid, Connection(self.settings))
+        own = process_key()
+        return self._by_process.get(own) or self._by_process.setdefault(own, Connection(self.settings))
 
 
-def _hang_up(by_process: dict[int, Connection]) -> None:
+def _hang_up(by_process: dict[tuple[int, int], Connection]) -> None:
     """Closes the idle connections of a garbage-collected client, without releasing its grants.
 
     Otherwise, an application that creates a client for each call could run out of sockets.
     """
-    if connection := by_process.get(os.getpid()):
+    if connection := by_process.get(process_key()):
         post(connection.transport.discard_idle)
 
 

@@ -177,7 +177,17 @@ def _in_parent() -> None:
         log.debug("the process forked while the I/O thread was busy")
 
 
+_forks = 0
+
+
+def process_key() -> tuple[int, int]:
+    """Identifies this process, even if it has the process ID of an ancestor that has exited."""
+    return os.getpid(), _forks
+
+
 def _in_child() -> None:
+    global _forks
+    _forks += 1
     # Forget the parent's loop, because a later descendant could reuse the parent's process ID.
     _inherited.extend(_loops.values())
     _loops.clear()

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
-from .._errors import AtomixError, Denied, Lost
+from .._errors import AtomixError, Denied, Lost, NotDone
 from .._telemetry import is_measuring
 from .._time import now
 from .holding import ROUTES, Holding, Slot
@@ -116,7 +116,13 @@ class Session:
 
     async def _give_back(self, holding: Holding, report: Request | None) -> None:
         try:
-            if report:
+            if report and holding.slot.kind == "shard":
+                try:
+                    await self.send(report, now() + self.validity)
+                except AtomixError:
+                    # Otherwise, the session would keep a shard that has no handler.
+                    await self.release(holding)
+            elif report:
                 await self._insist(report)
             else:
                 if holding.slot.take and holding.grant and not holding.loss():
@@ -142,7 +148,7 @@ class Session:
     async def release(self, holding: Holding) -> None:
         kind, path, take, _ = holding.slot
         number = holding.grant.get("grant")
-        if holding.is_spent:
+        if holding.is_spent and kind == "task":
             body = {"error": "its only attempt was interrupted"}
             await self._insist(self.request("POST", f"tasks/fail{path}", {"grant": number}, body))
             return
@@ -154,6 +160,11 @@ class Session:
                 if reply.status != 200:
                     return
                 number = reply.data["grant"]
+            if kind == "item" and not holding.is_spent:
+                # A 0.2.0 gateway lacks this route, so it has to count the attempt.
+                with suppress(NotDone):
+                    await self._insist(self.request("POST", f"queues/release{path}", {"grant": number}))
+                    return
             route = "queues/fail" if kind == "item" else "tasks/release"
             await self._insist(self.request("POST", route + path, {"grant": number}))
             return

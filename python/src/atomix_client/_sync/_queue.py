@@ -75,6 +75,7 @@ class Queue(Fenceable, Generic[V]):
         if loss := obstacle_to_taking(guards, self.path):
             taken.release()
             raise loss
+        taken._holding.is_spent = is_taken
         return taken if is_taken else None
 
     def peek(self) -> V | None:

@@ -215,8 +215,7 @@ impl Queue {
         let mut item = task.item.clone();
         if let Some(Lease { token, .. }) = lease {
             let is_last = self.has_no_attempt_left(&task);
-            let is_isolated = task.is_suspect() && cx.is_on(Feature::Quarantine);
-            let has_more = !is_isolated && self.is_open(now) && self.next_for(cx, taker, claim).is_some();
+            let has_more = self.is_open(now) && self.next_for(cx, taker, claim).is_some();
             let key = task.key().map(str::to_owned);
             let tick = task.tick();
             let ticket = Ticket {
@@ -231,9 +230,6 @@ impl Queue {
             };
             let waited = waited_ms(&task, now).filter(|_| cx.is_on(Feature::TaskControl));
             let encoded = match (task.extras().filter(|extras| !extras.is_empty()), waited) {
-                (extras, Some(waited)) if is_isolated => {
-                    postcard::to_allocvec(&(ticket, extras.unwrap_or(&Extras::default()), waited, true))
-                }
                 (extras, Some(waited)) => {
                     postcard::to_allocvec(&(ticket, extras.unwrap_or(&Extras::default()), waited))
                 }

@@ -161,6 +161,7 @@ pub(super) fn check_repeat(reply: &Bytes) -> Result<()> {
 pub(super) fn report(ending: &Ending) -> Option<Call> {
     match ending {
         Ending::Release => None,
+        Ending::Return => Some(Call::of(&queue::Leave { request: REQUEST, because: Returned::Cancelled })),
         Ending::Done => Some(Call::of(&queue::Done { request: REQUEST })),
         Ending::Fail(error, retry) => {
             Some(Call::of(&queue::Fail { request: REQUEST, error: error.to_string(), retry: *retry }))

@@ -182,7 +182,7 @@ impl SessionRequest {
         ending: &Ending,
     ) -> Result<(), Rejection> {
         let (name, call) = (kinds::name(kind, path, None), kinds::report(ending));
-        let is_release = call.is_none();
+        let is_release = matches!(ending, Ending::Release | Ending::Return);
         let problem = match self.send(path, Action::End { name, number, how: ending.code(), call }).await? {
             Answer::Done => return Ok(()),
             Answer::Lost | Answer::Forgotten if is_release => return Ok(()),

@@ -3,7 +3,8 @@
 //! Cluster time advances during a stall, so deadlines pass while the renewals wait in a socket or a queue.
 //! The log shows this: a healthy leader logs an entry as soon as a timer is due, so a late timer is
 //! evidence of a stall. The stall may have begun right after the table last *saw* the leader, which is the
-//! time of the last entry that it handled. We therefore don't count the time since then.
+//! time of the last entry that it handled. We therefore don't count the time since then. However, we go back
+//! at most [`HEAD_START`] before the timer, so that a slightly late timer can't excuse a long silence.
 //!
 //! Ending a session late is always safe. It also can't be put off forever, because each stall still counts as
 //! [`TOLERANCE`].
@@ -36,7 +37,9 @@ pub(super) struct Stall {
 impl Stall {
     /// Returns the stall that ended at `now`, if the timer that was set for `check` is late.
     pub(super) fn detect(last_seen: ClusterTime, check: ClusterTime, now: ClusterTime) -> Option<Self> {
-        (check.max(last_seen).plus(TOLERANCE) < now).then_some(Stall { start: last_seen, end: now })
+        let earliest = ClusterTime::ZERO.plus(check.since(ClusterTime::ZERO).saturating_sub(HEAD_START));
+        let start = last_seen.max(earliest);
+        (check.max(last_seen).plus(TOLERANCE) < now).then_some(Stall { start, end: now })
     }
 
     /// Returns the latest time to which the stall postpones any deadline.
@@ -80,6 +83,8 @@ mod tests {
         for (deadline, expected) in [(1_000, 1_000), (3_000, 21_750), (19_000, 25_000), (26_000, 26_000)] {
             assert_eq!(stall.postpone(ClusterTime(deadline)), ClusterTime(expected));
         }
+        let brief = Stall::detect(ClusterTime::ZERO, ClusterTime(9_000), ClusterTime(9_300)).unwrap();
+        assert_eq!(brief.postpone(ClusterTime(10_000)), ClusterTime(11_050));
         assert!(Stall::detect(ClusterTime(1_000), ClusterTime(2_000), ClusterTime(2_250)).is_none());
         // The timer remains overdue while many sessions end, one in each entry.
         assert!(Stall::detect(ClusterTime(9_000), ClusterTime(2_000), ClusterTime(9_001)).is_none());

@@ -247,6 +247,16 @@ mod tests {
     use super::*;
     use crate::wire::delegation::{Call, Name};
 
+    /// A watched grant is stored as another variant, with its watchers before the other fields.
+    fn check_watched(promised: &Stage, poll: PollId) {
+        let mut watched = promised.clone();
+        if let Stage::Promised(promised) = &mut watched {
+            promised.watchers.push(poll);
+        }
+        assert_eq!(codec::to_bytes(&watched), [&[3, 1, 8, 9], &codec::to_bytes(promised)[1..]].concat());
+        assert_eq!(codec::from_bytes::<Stage>(&codec::to_bytes(&watched)).unwrap(), watched);
+    }
+
     #[test]
     fn golden_bytes_of_delegations_in_a_snapshot() {
         let call = |number| Call { number, body: bytes::Bytes::new() };
@@ -275,12 +285,7 @@ mod tests {
             loss,
             watchers: Vec::new(),
         });
-        let mut watched = promised.clone();
-        if let Stage::Promised(promised) = &mut watched {
-            promised.watchers.push(poll);
-        }
-        assert_eq!(codec::to_bytes(&watched), [&[3, 1, 8, 9], &codec::to_bytes(&promised)[1..]].concat());
-        assert_eq!(codec::from_bytes::<Stage>(&codec::to_bytes(&watched)).unwrap(), watched);
+        check_watched(&promised, poll);
         let stages = [(10, asked), (11, promised.clone()), (12, promised)];
         let mut delegate = Delegate {
             secret: [1; 16],

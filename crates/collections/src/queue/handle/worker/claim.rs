@@ -39,9 +39,6 @@ pub(super) struct TaskClaim {
     pub(super) hold: Hold,
     pub(super) attempt: Attempt,
     pub(super) measurement: Measurement,
-    /// Whether the task is suspect, and the queue leaves its quarantine to the worker. It does so until the
-    /// cluster enables [`Feature::Quarantine`](atomix_resource::Feature::Quarantine).
-    pub(super) needs_quarantine: bool,
     lost: LostAttempts,
     shortage: Shortage,
 }
@@ -87,8 +84,6 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
             let (ticket, tail) =
                 postcard::take_from_bytes(&item.value).map_err(|_| ResourceError::Undecodable)?;
             let (extras, tail) = postcard::take_from_bytes(tail).unwrap_or_default();
-            let (waited, tail) = postcard::take_from_bytes(tail).ok().unzip();
-            let is_isolated = tail.is_some_and(|tail| postcard::from_bytes(tail) == Ok(true));
             let present = queue.handle().pinned();
             if !Arc::ptr_eq(present.session(), hold.session()) {
                 return Err(queue.handle().session_ended().into());
@@ -101,16 +96,14 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
                 number: item.attempts,
                 ticket,
                 extras,
-                waited: waited.map(Duration::from_millis),
+                waited: postcard::from_bytes(tail).ok().map(Duration::from_millis),
                 rejections,
                 phase,
                 completion: Completion::default(),
                 spawned: OnceLock::new(),
             };
             let attempt = Attempt(Arc::new(inner));
-            let measurement = Measurement::start(&attempt);
-            let needs_quarantine = attempt.is_suspect() && !is_isolated;
-            Ok(TaskClaim { hold, attempt, measurement, needs_quarantine, lost, shortage })
+            Ok(TaskClaim { hold, measurement: Measurement::start(&attempt), attempt, lost, shortage })
         }
     }
 

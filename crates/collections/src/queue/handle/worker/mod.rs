@@ -197,7 +197,9 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
             while let Poll::Ready(Some(claimed)) = claims.poll_next_unpin(cx) {
                 let claimed: TaskClaim = claimed?;
                 window.follow(claimed.attempt.0.ticket.has_more);
-                if claimed.needs_quarantine {
+                // The queue would answer our open requests when its own quarantine ends, even if this process
+                // has crashed by then. During an upgrade, it has no quarantine at all.
+                if claimed.attempt.is_suspect() {
                     window.size = 1;
                     quarantine = Some(self.sleep(QUARANTINE));
                     claims.clear();

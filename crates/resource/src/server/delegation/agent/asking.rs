@@ -45,6 +45,7 @@ impl Agent<'_, '_> {
             }
         }
         if self.session.has_used(&ask.name) {
+            self.release_unreceived(&ask.name);
             return Answer::KeyUsed;
         }
         if !self.has_capacity(ask.max_holdings) {

@@ -20,7 +20,7 @@ use crate::server::registry::state::Slot;
 use crate::state::context::Caller;
 use crate::state::delegation::{Commands, Standing};
 use crate::state::operation::Reply;
-use crate::wire::delegation::{Action, Answer, Call, Loss, Promise, REQUEST, Renewal};
+use crate::wire::delegation::{Action, Answer, Call, Loss, Name, Promise, REQUEST, Renewal};
 
 /// Once a log entry has published this many bytes of events, it stops releasing grants automatically. Each
 /// release may deliver another task to the same worker, and all of the entry's events for that worker must
@@ -227,6 +227,22 @@ impl Agent<'_, '_> {
     fn awaits_caller(&self, instance: InstanceId) -> bool {
         let is_aborted = |slot: &Slot| slot.machine.standing(self.caller(instance)) == Standing::Aborted;
         self.slot(instance).is_some_and(is_aborted) && self.registry.is_on(self.cx, Feature::LossNotices)
+    }
+
+    /// Releases the aborted task, if any, whose take the caller has just repeated. The caller never received
+    /// that task, so no handler is running, and nobody would ever confirm that it has stopped.
+    fn release_unreceived(&mut self, name: &Name) {
+        let named = self.session.holdings.iter().find(|(_, holding)| holding.name == *name);
+        let aborted = named.map(|(instance, _)| *instance).filter(|instance| self.awaits_caller(*instance));
+        if let Some(instance) = aborted
+            && let Some(holding) = self.session.holdings.get_mut(&instance)
+            && let Stage::Promised(Promised { loss: Some(loss), .. }) = &mut holding.stage
+            && !loss.is_given_back
+        {
+            loss.is_given_back = true;
+            let release = holding.release.clone();
+            self.call_last(instance, &release);
+        }
     }
 
     /// Applies a command to the resource behind `instance`, and returns the response. The command is rejected
