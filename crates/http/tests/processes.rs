@@ -150,7 +150,7 @@ async fn a_process_without_a_session_gets_a_row_even_among_many_that_are_less_bu
         (&*top.program, top.pid, &*top.label),
         ("night jobé.py", Some(99), "HTTP gateway for 127.0.0.9")
     );
-    assert_eq!(processes.len(), 8, "the number of sessions is limited");
+    assert_eq!(processes.len(), 7, "there are eight dedicated sessions, and the address has one");
     // An operator at the same address can end the session, which doesn't make the process fail.
     assert_eq!(http.delete(&format!("/v1/cluster/session?id={number}")).await.status, 202);
     sleep_ms(100).await;
@@ -161,7 +161,7 @@ async fn a_process_without_a_session_gets_a_row_even_among_many_that_are_less_bu
 async fn a_quiet_process_or_an_invalid_header_costs_no_session() {
     let world = World::new(1).await;
     let invalid =
-        ["", "pid=-1", "program=%", "pid=é"].map(|header| world.http.with("atomix-process", header));
+        ["", "pid=-1", "program=%", "pid=%C3%A9"].map(|header| world.http.with("atomix-process", header));
     let quiet = as_process(&world.http, 7);
     let rates = Vec::from_iter(invalid.iter().map(|http| (http, 20)).chain([(&quiet, 5)]));
     send("/v1/values/value/v", &rates).await;

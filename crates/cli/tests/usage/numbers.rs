@@ -16,7 +16,7 @@ use crate::support::servers::cluster_with;
 use crate::support::shell::Shell;
 
 const SUBMISSION: &str = r#"{"then":[{"op":"tasks\u0020submit","path":"/t","value":7}]}"#;
-const ELEMENTS: &str = r#"{"then":[{"op":"set add","path":"/sets","value":7,"ttl":"200000000000d"},
+const ELEMENTS: &str = r#"{"then":[{"op":"set add","path":"/sets","value":7,"ttl":"200000000d"},
     {"op":"multimap put","path":"/multimaps","key":7,"value":7}]}"#;
 
 /// Gives each resource a state, and each stream an event with a 7. A path is the noun of its routes.

@@ -157,7 +157,7 @@ fn d9_a_deletion_passes_on_full_disks_and_each_server_gives_the_space_back() {
     world.until("space", |world| (0..3).all(|server| reclaims(world, server) == 1));
     for server in &world.servers {
         assert_eq!(server.disk.space_tasks, [SpaceTask::PrepareReclaim, SpaceTask::Reclaim]);
-        assert!(server.disk.snapshot.as_ref().is_some_and(|(meta, _)| meta.size < 1_000));
+        assert!(server.disk.snapshot.as_ref().is_some_and(|(meta, _)| meta.size < VALUE as u64 / 2));
         assert!(server.disk.entries.iter().all(|entry| entry.payload.len() < VALUE), "the log keeps a tail");
     }
 }

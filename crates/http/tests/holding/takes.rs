@@ -87,6 +87,9 @@ async fn a_session_runs_a_suspect_task_alone_unless_its_worker_survived() {
         until(async || (tasks.counts().await.unwrap().due == 3).then_some(())).await;
     }
     let worker = session(&http, LONG).await;
+    // A request that waits would outlast the quarantine.
+    let take =
+        async |worker: &Http, key| worker.with("idempotency-key", key).post("/v1/tasks/take/t", "").await;
     let first = take(&worker, "a").await.ok();
     assert_eq!(take(&worker, "b").await.status, 204);
     let waiting = worker.with("idempotency-key", "c");

@@ -50,7 +50,8 @@ const EXEMPT: &[(&str, &str)] = &[
         "Layout::* ShardId::* Shard::id Shard::count Shard::contains Shard::token Shard::is_stopping ShardOwner::shard \
          ShardOwner::member ShardOwner::session ShardOwner::token ShardTable::owner_of ShardTable::owner \
          ShardTable::owners ShardTable::is_confirmed ShardMember::grace ShardMember::stop_timeout \
-         ShardMember::never_drop_handlers ShardMember::release LeaderWithData::session LeaderWithData::epoch",
+         ShardMember::join_command ShardMember::never_drop_handlers ShardMember::release \
+         LeaderWithData::session LeaderWithData::epoch",
     ),
     (
         "builds or reads a local value of a rate limiter",
@@ -68,7 +69,7 @@ const EXEMPT: &[(&str, &str)] = &[
     ("is a read for gateways, so the tests of the HTTP API have it", "DistributedTaskQueue::waited_ms"),
     (
         "is a write for gateways, so the tests of the HTTP API have it",
-        "DistributedTaskQueue::note_caller_survived",
+        "DistributedTaskQueue::note_caller_survived DistributedTaskQueue::submit_due",
     ),
     ("is a part of the row of `Worker::run_until`", "Attempt::stopping"),
     ("shares its loop with `Worker::run_until`", "Worker::run_taken_until"),
@@ -126,6 +127,8 @@ fn each_method_that_runs_work_is_in_the_table_of_grants() {
     missing.retain(|method| method.contains("::run") || method.ends_with("::work"));
     // A transaction holds no grant.
     missing.remove("Transaction::run");
+    // This leaves stopping the work to `atomix tasks work`, whose own tests check that it does.
+    missing.remove("Worker::run_taken_until");
     // These only change when a task is due.
     missing.retain(|method| !method.starts_with("DistributedTaskQueue::run_now"));
     for way in grants::ways() {

@@ -71,7 +71,9 @@ fn l28_a_session_with_a_suspect_gets_no_other_task_until_the_attempt_or_the_quar
     ];
     for (row, settings, end) in rows {
         let loopback = loopback();
-        let tasks = with_suspects(&loopback, settings, &[1]);
+        // A short patience would end the attempts before their sessions expire.
+        let tasks = with_suspects(&loopback, self::settings(), &[1]);
+        ready(tasks.configure(settings)).unwrap();
         let suspect = take(&tasks).unwrap();
         let mut next = started(tasks.take());
         ready(tasks.submit_all([2, 3, 4])).unwrap();

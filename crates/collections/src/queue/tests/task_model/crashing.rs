@@ -55,8 +55,8 @@ impl World {
         self.loopback.expire(self.queue.handle().session().id());
         self.loopback.settle();
         self.taken.clear();
-        self.queue =
-            ready(DistributedTaskQueue::open(&self.loopback.session(), PATH, self.settings)).unwrap();
+        self.queue = open(&self.loopback, self.settings);
+        self.follow_clock();
         // The queue removes the aborted tasks first.
         let owners = self.tasks.iter().filter_map(|task| Some((!task.is_aborted, task.owner?.number)));
         for (_, number) in BTreeSet::from_iter(owners) {

@@ -117,6 +117,11 @@ struct World {
     origins: BTreeSet<(u64, u64)>,
 }
 
+/// Opens the queue in a session whose expiry takes only one step of the model's clock.
+fn open(loopback: &Loopback, settings: QueueSettings) -> DistributedTaskQueue<String> {
+    ready(DistributedTaskQueue::open(&loopback.session_with_timeout(MS), PATH, settings)).unwrap()
+}
+
 /// Draws limits that a history reaches often.
 fn with_limits(settings: QueueSettings, step: &Step) -> QueueSettings {
     settings.attempts(step.pick(&[1, 2, 3])).capacity(step.pick(&[2, 4, 6, 8]))
@@ -128,7 +133,7 @@ impl World {
         let settings = settings.patience(PATIENCE as u32 * MS).time_limit(TIME_LIMIT as u32 * MS);
         let settings = if limits.one_in(4) { settings.rate_limit(2, 2 * MS) } else { settings };
         World {
-            queue: ready(DistributedTaskQueue::open(&loopback.session(), PATH, settings)).unwrap(),
+            queue: open(&loopback, settings),
             client: Client::open(&loopback, &None),
             waiter: Client::open(&loopback, &None),
             loopback,

@@ -183,6 +183,11 @@ impl World {
 
     pub(super) fn pass(&mut self) {
         self.loopback.advance(MS);
+        self.follow_clock();
+    }
+
+    /// Lets a millisecond pass in the model, after it has passed in the queue.
+    pub(super) fn follow_clock(&mut self) {
         // Queries see the time of the last entry.
         assert_eq!(ready(self.queue.cancel(Index::ZERO)), Ok(false));
         self.now += 1;
