@@ -42,13 +42,16 @@ def test_a_group_waits_for_as_long_as_its_aborted_handler_runs(launch: Launch, o
 @pytest.mark.without("shell")
 def test_a_second_abort_frees_the_group_of_a_hung_handler(launch: Launch, observer: Observer) -> None:
     first = observer.tasks.submit("first", group="g")
-    observer.tasks.submit("second", group="g")
+    second = observer.tasks.submit("second", group="g")
     driver = launch()
     driver.start("work", concurrency=1)
     driver.scope("task", task="first").start("block")
     driver.scope("blocked")
     assert observer.tasks.abort(first.id) and observer.tasks.take(0) is None
     assert observer.tasks.abort(first.id)
-    second = observer.tasks.take(WAIT)
-    assert second and second.data == "second"
-    second.done()
+    # A Rust worker doesn't count a handler that it has tried to cancel, so it may get the task itself.
+    taken = observer.tasks.take(0)
+    found = observer.tasks.get(second.id)
+    assert found and found.state == "in-hand"
+    if taken:
+        taken.done()

@@ -177,10 +177,14 @@ async def test_a_lost_item_doesnt_delay_the_news_of_a_lost_task(dev: Dev, path: 
     async with Client(dev.url, session_timeout=3600) as atomix:
         queue, jobs = atomix.queue(f"{path}/q"), atomix.task_queue(f"{path}/t")
         await queue.push(1)
-        await jobs.submit(1)
+        for number in range(2):
+            await jobs.submit(number)
+        other = await jobs.take(WAIT)
         item, attempt = await queue.take(WAIT), await jobs.take(WAIT)
-        assert item and attempt
+        assert other and item and attempt
         cli(f"delete {queue.path} --force --timeout 1m --cluster {dev.address}")
+        # Only a renewal reports a deletion, and releasing a task causes one.
+        await other.release()
         assert await item.lost(WAIT)
         with unfenced():
             await jobs.abort(attempt.id)

@@ -16,11 +16,11 @@ use crate::support::servers::cluster_with;
 use crate::support::shell::Shell;
 
 const SUBMISSION: &str = r#"{"then":[{"op":"tasks\u0020submit","path":"/t","value":7}]}"#;
-const ELEMENTS: &str = r#"{"then":[{"op":"set add","path":"/sets","value":7,"ttl":"200000000d"},
+const ELEMENTS: &str = r#"{"then":[{"op":"set add","path":"/sets","value":7,"ttl":"3650d"},
     {"op":"multimap put","path":"/multimaps","key":7,"value":7}]}"#;
 
 /// Gives each resource a state, and each stream an event with a 7. A path is the noun of its routes.
-const WRITES: [(&str, &str); 16] = [
+const WRITES: [(&str, &str); 18] = [
     ("PUT /v1/maps/entry/maps?key=k&ttl_ms=18446744073709551615", "7"),
     ("PUT /v1/values/value/values?ttl_ms=18446744073709551615", "7"),
     ("POST /v1/transactions", ELEMENTS),
@@ -35,6 +35,8 @@ const WRITES: [(&str, &str); 16] = [
     ("PUT /v1/semaphores/holder/semaphores?permits=2&wait_ms=30000", ""),
     ("PUT /v1/elections/leader/elections?wait_ms=30000", r#"{"data":7}"#),
     ("PUT /v1/groups/members/groups", r#"{"data":7}"#),
+    ("PUT /v1/shards/members/shards?wait_ms=30000", r#"{"name":"a","layout":4}"#),
+    ("POST /v1/shards/poll/shards", ""),
     ("POST /v1/transactions", SUBMISSION),
     ("PUT /v1/sessions/current", ""),
 ];
@@ -107,7 +109,7 @@ fn reads(description: &Value) -> Vec<String> {
         }
         let noun = path.split('/').nth(2).expect("a noun");
         let query = match path.trim_end_matches("/{path}") {
-            "/v1/maps/entry" | "/v1/maps/ttl" | "/v1/tasks/task" => "?key=k",
+            "/v1/maps/entry" | "/v1/maps/ttl" | "/v1/tasks/task" | "/v1/shards/owner" => "?key=k",
             "/v1/sets/value" | "/v1/sets/ttl" => "?value=7",
             "/v1/multimaps/entry" | "/v1/multimaps/ttl" => "?key=7&value=7",
             "/v1/rate-limiters/peek" => "?key=k&limit=9007199254740991&period_ms=1",

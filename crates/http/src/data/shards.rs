@@ -1,8 +1,8 @@
 //! Routes for the layout of shards, and for finding their owners. The routes for members are in `holding`.
 
-use atomix::DistributedShards;
 use atomix::resource::encoding::Any;
 use atomix::shards::Layout;
+use atomix::{DistributedShards, Error, ResourceError};
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -69,7 +69,14 @@ async fn set_shard_layout(
     Json(layout): Json<ShardLayout>,
 ) -> Result<StatusCode> {
     let (layout, client) = (layout.checked()?, caller.client().await?);
-    let open = || async { Ok(Shards::open(&client.atomix.session().await?, &path, layout.clone()).await?) };
+    let open = || async {
+        match client.atomix.shards(&path, layout.clone()).await {
+            Err(Error::Resource(ResourceError::OtherConfiguration { .. })) => {
+                Ok(client.atomix.get(&path).await?)
+            }
+            opened => Ok(opened?),
+        }
+    };
     let set = |shards: Shards| {
         let setting = caller.with_key(shards).set_layout(layout.clone());
         async move { Ok(setting.await?) }

@@ -41,8 +41,8 @@ struct Losses {
 /// Waits until the session loses a grant or ends.
 ///
 /// Keep one of these requests open while you hold a task, so that you can stop its work as soon as it is
-/// aborted. The request doesn't renew the session, and doesn't report that a `valid_for_ms` has run out. If
-/// it fails, for example during an upgrade, your renewals still report every loss.
+/// aborted. The request doesn't renew the session, and doesn't report that a `valid_for_ms` has run out, or
+/// that a resource was deleted. Your renewals report every loss, even if this request fails.
 #[utoipa::path(get, path = "/v1/sessions/current/losses", tag = "sessions", params(LossWait, SessionHeader),
     responses(
     (status = 200, description = "There is a new loss, or the wait is over", body = Losses),
