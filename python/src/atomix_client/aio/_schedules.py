@@ -23,7 +23,7 @@ class RunningSchedule(_bridge.Starting):
     """A schedule that this client runs in the background. Get one with `TaskQueue.schedule`.
 
     The synchronous client starts the schedule before it returns this object. The asyncio client starts it
-    when you await the object or enter it as a context manager.
+    once the object is awaited, or entered as a context manager.
 
     The schedule runs until you call `close`, leave its `with` block or close the client. If you started it
     under a guard, it also stops when that guard is lost. It doesn't run in a forked child.
