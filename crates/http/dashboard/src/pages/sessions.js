@@ -110,9 +110,9 @@ function consequenceOfClosing(client, timeout_ms) {
   }
   return isHttpCaller(client)
     ? "The client uses HTTP, so it may keep working until it next renews its session. Its locks and other " +
-      "resources are therefore released only when their validity period ends. The client can open a new session."
+        "resources are therefore released only when their validity period ends. The client can open a new session."
     : `A connected client is notified immediately. Its locks and other resources are released after ${duration(timeout_ms)}, ` +
-      "because an unreachable client may still be using them. A client with session recovery opens a new session.";
+        "because an unreachable client may still be using them. A client with session recovery opens a new session.";
 }
 
 /** @param {Session} session */
