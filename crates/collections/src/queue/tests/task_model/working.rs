@@ -78,7 +78,8 @@ impl World {
         let because = step.pick(&[Returned::GivenBack, Returned::Failed, Returned::Cancelled]);
         let request = self.client.sequence();
         let other = step.request(Some(request));
-        if other != request {
+        // The client may also have a request that waits for an outcome, which `Leave` would end.
+        if other != request && self.submitters.iter().all(|(_, waiting)| *waiting != other) {
             assert!(!self.client.run(Done { request: other }));
             assert!(!self.client.run(Fail { request: other, error: "no".into(), retry: Retry::Never }));
             assert!(!self.client.run(Leave { request: other, because }));
