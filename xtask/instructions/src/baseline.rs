@@ -55,7 +55,8 @@ mod tests {
     const RELEASED: &str = "| `get` | 1500 (1000–1900) | 6 (5–7) | 2100 (2000–2200) |\n";
 
     fn present(minimum: u64) -> String {
-        let names = ["put", "set", "get"].map(|load| ROLES.map(|role| format!("{load} {role}")));
+        let names =
+            ["put", "set", "get", "single-put"].map(|load| ROLES.map(|role| format!("{load} {role}")));
         table::write(&names.into_iter().flatten().map(|name| (name, vec![minimum, 8_000, 9_000])).collect())
     }
 

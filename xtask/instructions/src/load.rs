@@ -12,8 +12,6 @@ const KEYS: usize = 10_000;
 const VALUE_BYTES: usize = 256;
 /// Operations that start together. The next wave starts when all have ended, so batches have a steady size.
 const WAVE: usize = 64;
-/// Operations of a load.
-pub(crate) const OPERATIONS: usize = 100 * WAVE;
 /// Distance between the keys of two operations. It is a prime, so a load uses no key twice.
 const STRIDE: usize = 7_919;
 
@@ -28,6 +26,8 @@ pub(crate) enum Load {
     Put,
     Set,
     Get,
+    /// `put` with one request in flight, which shows the fixed cost of the event loop.
+    SinglePut,
 }
 
 impl fmt::Display for Load {
@@ -37,10 +37,18 @@ impl fmt::Display for Load {
 }
 
 impl Load {
+    /// Returns how many operations the load has, and how many of them start together.
+    pub(crate) fn size(self) -> (usize, usize) {
+        match self {
+            Load::Put | Load::Set | Load::Get => (100 * WAVE, WAVE),
+            Load::SinglePut => (1_000, 1),
+        }
+    }
+
     pub(crate) fn run(self, address: &str) -> Result<()> {
         let runtime = runtime()?;
         let (atomix, map) = runtime.block_on(connect(address))?;
-        let keys: Vec<String> = (0..OPERATIONS).map(|operation| key(operation * STRIDE % KEYS)).collect();
+        let keys: Vec<String> = (0..self.size().0).map(|operation| key(operation * STRIDE % KEYS)).collect();
         // The first writes of a handle find out what the servers know.
         runtime.block_on(self.waves(&map, &keys[..2]))?;
         counted(&mut || runtime.block_on(self.waves(&map, &keys)))?;
@@ -50,9 +58,9 @@ impl Load {
     async fn waves(self, map: &Map, keys: &[String]) -> Result<()> {
         let value = "v".repeat(VALUE_BYTES);
         let is_whole = |found: Option<String>| found.is_some_and(|found| found.len() == VALUE_BYTES);
-        for wave in keys.chunks(WAVE) {
+        for wave in keys.chunks(self.size().1) {
             match self {
-                Load::Put => {
+                Load::Put | Load::SinglePut => {
                     for put in Vec::from_iter(wave.iter().map(|key| map.put(key, &value))) {
                         ensure!(is_whole(put.await?), "a key has lost its value");
                     }

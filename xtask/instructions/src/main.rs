@@ -21,7 +21,7 @@ use clap::{Parser, ValueEnum as _};
 use harness::task::{Context as _, Result};
 
 use self::cluster::Cluster;
-use self::load::{Load, OPERATIONS};
+use self::load::Load;
 
 const ROLES: [&str; 3] = ["leader", "follower", "client"];
 
@@ -83,7 +83,7 @@ fn run(arguments: &Arguments) -> Result<()> {
         fs::create_dir_all(folder).context(folder.display())?;
     }
     let table = table::write(&count(arguments)?);
-    println!("{table}\nMedian (minimum–maximum) of {} rounds of {OPERATIONS} operations", arguments.rounds);
+    println!("{table}\nMedian (minimum–maximum) of {} rounds", arguments.rounds);
     if arguments.check {
         let program =
             arguments.baseline.as_deref().ok_or("no baseline: run `cargo xtask instructions --check`")?;
@@ -100,7 +100,7 @@ fn count(arguments: &Arguments) -> Result<Counts> {
         for load in Load::value_variants() {
             for (role, profile) in ROLES.iter().zip(cluster.count(*load)?) {
                 let rounds = counts.entry(format!("{load} {role}")).or_default();
-                rounds.push(profile.instructions / OPERATIONS as u64);
+                rounds.push(profile.instructions / load.size().0 as u64);
                 rounds.sort_unstable();
                 if let Some(folder) = &arguments.profiles {
                     let file = folder.join(format!("{load}-{role}.callgrind"));
