@@ -97,7 +97,7 @@ pub fn check_arguments(words: &[String]) -> Result<(), String> {
 }
 
 fn parse(words: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
-    let atomix = command_line_for(words.get(1));
+    let atomix = command_line_for(&words);
     let words = move_after_command(&atomix, words);
     atomix.try_get_matches_from(words)
 }

@@ -42,6 +42,7 @@ pub(crate) struct Identity {
 
 /// Subcommands of `atomix permit`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   (umask 077; atomix permit token add operator > operator.token)
@@ -96,6 +97,7 @@ Columns of the table of access tokens:
 
 /// Subcommands of `atomix permit token`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum PermitToken {
     /// Creates an access token and prints it. Save it, because the cluster only stores its hash
     #[command(after_help = "Example:\n  (umask 077; atomix permit token add billing > billing.token)")]
@@ -144,6 +146,7 @@ pub(crate) struct LockoutGuard {
 
 /// Subcommands of `atomix cert`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   atomix cert init prod --dir tls

@@ -5,10 +5,11 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
 
-use super::Cluster;
+use super::{Cluster, Output};
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("verifies").args(["verified", "keep"]))]
+#[command(mut_arg("cluster", |cluster| cluster.required(false).required_unless_present("verified")))]
 pub(crate) struct Backup {
     /// File to write, or `-` for standard output. With --keep, the directory to write to
     pub(crate) file: PathBuf,
@@ -27,4 +28,7 @@ pub(crate) struct Backup {
     pub(crate) json: bool,
     #[command(flatten)]
     pub(crate) cluster: Cluster,
+    // `--output json` sets `json`. The option is declared here because `keep` refers to it.
+    #[command(flatten)]
+    _output: Output,
 }

@@ -45,6 +45,7 @@ impl WaitLimit {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   atomix lock run /jobs/nightly --cluster 127.0.0.1:8701 -- ./nightly.sh
@@ -115,6 +116,7 @@ A lock that doesn't exist is reported as free. This command doesn't create it.")
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   atomix semaphore run /downloads --permits 3 --cluster 127.0.0.1:8701 -- ./download.sh
@@ -179,6 +181,7 @@ Prints `unused` if no client has the semaphore open and its number of permits wa
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   atomix election run /services/scheduler --cluster 127.0.0.1:8701 -- ./scheduler
@@ -228,6 +231,7 @@ An election that doesn't exist is reported as having no leader. This command doe
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   atomix group join /services/web --cluster 127.0.0.1:8701 -- ./server
@@ -295,6 +299,7 @@ the member's ID, its status (`alive`, `dead` or `gone`) and its data.")]
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Barrier {
     /// Waits until a given number of clients, called parties, have arrived at a barrier
     #[command(after_help = "\
@@ -337,6 +342,7 @@ pub(crate) struct LatchAt {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   atomix latch wait /migrated --count 3 --cluster 127.0.0.1:8701 && ./start.sh

@@ -47,6 +47,7 @@ pub(crate) struct ValueAt {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   atomix map put /users ada \"Ada Lovelace\" --cluster 127.0.0.1:8701
@@ -175,6 +176,7 @@ pub(crate) struct SetValue {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   atomix set add /online ada --cluster 127.0.0.1:8701
@@ -214,6 +216,7 @@ pub(crate) enum Set {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   atomix multimap put /services web 10.0.0.7:80 --cluster 127.0.0.1:8701
@@ -249,6 +252,7 @@ pub(crate) enum MultiMap {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   atomix value set /leader ada --cluster 127.0.0.1:8701
@@ -278,6 +282,7 @@ pub(crate) enum Value {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   atomix long add /visits 1 --cluster 127.0.0.1:8701
@@ -310,6 +315,7 @@ pub(crate) struct NumberAt {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Example:
   atomix ids next /orders --count 3 --cluster 127.0.0.1:8701")]
@@ -331,6 +337,7 @@ pub(crate) enum Ids {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   atomix queue push /jobs \"resize 17.png\" --cluster 127.0.0.1:8701
@@ -360,6 +367,7 @@ pub(crate) enum Queue {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   atomix topic follow /news --cluster 127.0.0.1:8701

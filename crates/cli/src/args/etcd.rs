@@ -9,6 +9,7 @@ use super::values::size;
 
 /// Subcommands of `atomix etcd`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Etcd {
     /// Copies the keys of a running etcd cluster, with their revisions and leases, into Atomix
     #[command(after_help = "\

@@ -12,6 +12,7 @@ const WITH_LOG: [MemberKind; 2] = [MemberKind::Voter, MemberKind::Learner];
 const WITHOUT_VOTE: [MemberKind; 2] = [MemberKind::Learner, MemberKind::Reserve];
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   export ATOMIX_CLUSTER=127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703

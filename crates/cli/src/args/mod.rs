@@ -12,6 +12,7 @@ mod list;
 mod log;
 mod member;
 mod output;
+mod parser;
 mod rate_limiter;
 mod revocation;
 mod serve;
@@ -27,11 +28,12 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, CommandFactory, Parser};
+use clap::{Args, Parser};
 
 pub(crate) use self::backup::Backup;
 pub(crate) use self::global::move_after_command;
 pub(crate) use self::output::Output;
+pub(crate) use self::parser::{command_line, command_line_for};
 use self::values::{addresses, duration};
 pub(crate) use self::{
     access::*, coordination::*, data::*, doctor::*, etcd::*, list::*, log::*, member::*, rate_limiter::*,
@@ -71,26 +73,9 @@ Exit codes:
 Commands that run a program, such as `atomix lock run`, exit with that program's exit code. If a
 signal killed the program, they exit with 128 plus the signal number.";
 
-/// Builds the complete command-line parser.
-pub(crate) fn command_line() -> clap::Command {
-    command_line_for(None)
-}
-
-/// Builds a parser for a line that starts with `first_word`.
-///
-/// If that word is a command, the parser lacks the top-level help and the `--output` option of the other
-/// commands. Preparing those would take longer than many commands run.
-pub(crate) fn command_line_for(first_word: Option<&OsString>) -> clap::Command {
-    let atomix = global::with_options(Command::command());
-    match first_word.and_then(|word| Some(atomix.find_subcommand(word)?.get_name().to_owned())) {
-        Some(name) => atomix.mut_subcommand(&name, |command| output::with_option(command, &name)),
-        None => help::with_groups(output::with_option(atomix, "")),
-    }
-}
-
 /// Distributed locks, leader election, maps and task queues, replicated with Raft.
 #[derive(Debug, Parser)]
-#[command(name = "atomix", version, after_help = EXAMPLES)]
+#[command(name = "atomix", version, after_help = EXAMPLES, defer = true)]
 pub(crate) enum Command {
     /// Starts a local cluster, kills servers and lock holders, and checks the results
     #[command(after_help = "\
@@ -247,7 +232,6 @@ Columns with --long:
 atomix backup [OPTIONS] --cluster <HOST:PORT,...> <FILE>
        atomix backup verify [--allow-unknown-kinds] <BACKUP>
        atomix backup inspect [--json] <BACKUP>")]
-    #[command(mut_arg("cluster", |cluster| cluster.required(false).required_unless_present("verified")))]
     #[command(after_help = "\
 Examples:
   atomix backup atomix.backup --cluster 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703
@@ -502,14 +486,4 @@ pub(crate) struct DemoMember {
     pub(crate) cluster: Cluster,
     #[arg(long)]
     pub(crate) id: String,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_command_line_is_consistent() {
-        command_line().debug_assert();
-    }
 }

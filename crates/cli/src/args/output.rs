@@ -41,23 +41,20 @@ pub(super) fn option() -> clap::Arg {
     holder.get_arguments().next().cloned().expect("`Output` has a field").display_order(LAST)
 }
 
-/// Recursively adds `--output` to the commands that support it. `path` is the full name of `command`, without
-/// the leading `atomix`.
+/// Builds a command that has no subcommands, with `--output` if it supports that. `path` is its full name,
+/// without the leading `atomix`.
 ///
 /// If a command's `--json` flag only affects its output, `--output json` simply sets that flag. If `--json`
 /// also affects its input, the command declares its own [`Output`] field instead.
-pub(super) fn with_option(mut command: clap::Command, path: &str) -> clap::Command {
-    if command.has_subcommands() {
-        return command.mut_subcommands(|subcommand| {
-            let path = format!("{path} {}", subcommand.get_name());
-            with_option(subcommand, path.trim_start())
-        });
-    }
-    let has_output = command.get_arguments().any(|arg| arg.get_id() == "output");
-    let prints_json = command.get_arguments().any(is_json_for_output);
-    if !has_output && (prints_json || WITHOUT_TEXT.split(", ").any(|name| name == path)) {
-        command = command.arg(option());
-    }
+pub(super) fn build_with_option(command: clap::Command, path: &str) -> clap::Command {
+    // A command's deferred arguments are only visible once it is built, and it then accepts no further ones.
+    let mut without = command.clone();
+    without.build();
+    let has_output = without.get_arguments().any(|arg| arg.get_id() == "output");
+    let prints_json = without.get_arguments().any(is_json_for_output);
+    let needs_option = !has_output && (prints_json || WITHOUT_TEXT.split(", ").any(|name| name == path));
+    let mut command = if needs_option { command.arg(option()) } else { without };
+    command.build();
     // Use `mut_args`, because `mut_arg` would move the flag to the end of the help.
     command.mut_args(|arg| {
         if is_json_for_output(&arg) { arg.default_value_if("output", "json", "true") } else { arg }

@@ -26,6 +26,7 @@ pub(crate) struct LimitedCall {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   atomix rate-limiter acquire /partners acme --rate 10/s --burst 1 --cluster 127.0.0.1:8701 && ./call.sh

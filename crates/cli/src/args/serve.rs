@@ -67,6 +67,7 @@ pub(crate) struct Serve {
 
 /// Subcommands of `atomix config`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Config {
     /// Validates the settings as `atomix serve` would, and prints each value and where it came from
     #[command(after_help = "\

@@ -6,6 +6,7 @@ use super::{ClusterQuery, EndSession, ResourceQuery};
 
 /// Subcommands of `atomix session`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   atomix session list --cluster 127.0.0.1:8701

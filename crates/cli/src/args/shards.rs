@@ -51,6 +51,7 @@ pub(crate) struct ShardRun {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   atomix shards run /orders --shards 16 --member web-1 --cluster 127.0.0.1:8701 -- ./consume.sh

@@ -9,6 +9,7 @@ use super::values::duration;
 
 /// Subcommands of `atomix upgrade`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   atomix upgrade hold --cluster 127.0.0.1:8701
