@@ -44,6 +44,8 @@ pub(crate) struct Renewal {
     #[cfg(feature = "tls")]
     pub(crate) tls: Option<TlsTransport>,
     pub(crate) token: Option<TokenSlot>,
+    /// Whether the application provided the transport below these layers.
+    pub(crate) is_custom: bool,
 }
 
 /// A transport that the application provided in place of TCP.
@@ -113,7 +115,7 @@ impl Credentials {
 
     /// Builds the transport, and returns it along with the handles for replacing its credentials.
     pub(crate) fn renewable(self) -> Result<(Arc<dyn Transport>, Renewal), Error> {
-        let mut renewal = Renewal::default();
+        let mut renewal = Renewal { is_custom: self.inner.is_some(), ..Renewal::default() };
         let expected = self.expected_name()?;
         let inner = self.inner;
         // The TLS layer only sends small frames. Lower the frame limit, so that an unauthenticated peer can't

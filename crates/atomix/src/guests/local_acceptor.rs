@@ -1,59 +1,87 @@
-//! In-memory connections from a gateway to the server in the same process, for guests that have a
-//! certificate.
+//! In-memory connections from a gateway to the server in the same process.
 //!
-//! The gateway verifies the guest's certificate, and then passes the server a connection that is marked as
-//! authenticated with the certificate's name.
+//! They save a packet in each direction. They also let the gateway vouch for a certificate that it verified, by
+//! passing the server a connection that is marked as authenticated with the certificate's name.
+
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use atomix_transport::{Connection, Listener, MemoryNetwork, Transport, TransportError};
 use tokio::sync::mpsc;
 
-#[cfg(all(unix, feature = "server", feature = "tls"))]
+#[cfg(all(unix, feature = "server"))]
 pub(super) use self::listening::with_acceptor;
 use crate::Address;
 
-/// The remote address that operators see for a guest's in-memory connection.
+/// The remote address that operators see for a guest with a certificate.
 const REMOTE: &str = "gateway";
 
 /// Passes in-memory connections to the embedded server's listener.
 #[derive(Clone)]
-#[cfg_attr(
-    not(all(unix, feature = "server", feature = "tls")),
-    allow(dead_code, reason = "only servers that use TLS have an acceptor")
-)]
+#[cfg_attr(not(all(unix, feature = "server")), allow(dead_code, reason = "only servers have an acceptor"))]
 pub(crate) struct LocalAcceptor(mpsc::Sender<Connection>);
 
-/// The transport for a gateway's caller who presented a certificate that the gateway verified.
-///
-/// This transport can only connect to the embedded server, so the guest's client reaches other servers by
-/// asking that server to relay.
-pub(super) struct AuthenticatedTransport {
-    pub(super) name: String,
-    pub(super) server: Address,
-    pub(super) acceptor: LocalAcceptor,
+/// A guest's transport, which reaches the embedded server in memory.
+pub(super) struct LocalTransport {
+    server: Address,
+    acceptor: LocalAcceptor,
+    /// The name that a TLS handshake would have given the guest, or `None` if the cluster has no TLS.
+    name: Option<String>,
+    /// The transport to other servers. A guest with a certificate has none, so its client asks the embedded
+    /// server to relay.
+    network: Option<Arc<dyn Transport>>,
+}
+
+impl LocalTransport {
+    pub(super) fn new(
+        (server, acceptor): (Address, LocalAcceptor),
+        name: Option<String>,
+        network: Option<Arc<dyn Transport>>,
+    ) -> Self {
+        LocalTransport { server, acceptor, name, network }
+    }
 }
 
 #[async_trait]
-impl Transport for AuthenticatedTransport {
+impl Transport for LocalTransport {
     async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
         let unreachable =
             |reason: &str| TransportError::Unreachable { address: address.into(), reason: reason.into() };
-        if address != self.server.as_str() {
-            return Err(unreachable(
-                "a caller with a certificate can only reach that server through a relay",
-            ));
-        }
+        let is_local = address == self.server.as_str();
+        let remote = match &self.network {
+            // If the embedded server has stopped, another one may have taken over its address.
+            Some(network) if !is_local || self.acceptor.0.is_closed() => {
+                return network.connect(address).await;
+            }
+            // Limits count guests without a name by host, so those of different gateways must not look alike.
+            Some(_) => address,
+            None if is_local => REMOTE,
+            None => {
+                return Err(unreachable(
+                    "a caller with a certificate can only reach that server through a relay",
+                ));
+            }
+        };
         let network = MemoryNetwork::new();
         let mut listener = network.listen(address).await?;
         let near = network.connect(address).await?;
         let far = listener.accept().await?;
-        let far = Connection { peer: Some(self.name.clone()), remote: REMOTE.into(), ..far };
+        let far = Connection { peer: self.name.clone(), remote: remote.into(), ..far };
         self.acceptor.0.send(far).await.map_err(|_| unreachable("the server has stopped"))?;
-        Ok(near)
+        // A client only sends its token to a server that has TLS if the connection is authenticated.
+        Ok(Connection { peer: self.name.as_ref().map(|_| address.into()), ..near })
     }
 
     async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {
         Err(no_listener(address))
+    }
+
+    fn addresses(&self, written: &[String]) -> Result<Vec<String>, TransportError> {
+        self.network.as_ref().map_or_else(|| Ok(written.to_vec()), |network| network.addresses(written))
+    }
+
+    fn frame_bytes(&self) -> usize {
+        self.network.as_ref().map_or(4 << 20, |network| network.frame_bytes())
     }
 }
 
@@ -64,9 +92,8 @@ pub(super) fn no_listener(address: &str) -> TransportError {
     }
 }
 
-#[cfg(all(unix, feature = "server", feature = "tls"))]
+#[cfg(all(unix, feature = "server"))]
 mod listening {
-    use std::sync::Arc;
     use std::time::SystemTime;
 
     use parking_lot::Mutex;
@@ -131,8 +158,7 @@ mod listening {
 
     #[async_trait]
     impl Listener for LocalListener {
-        /// Accepts the next guest or network connection. Canceling the inner `accept` doesn't lose a
-        /// connection, because the TLS listener only reads from a channel.
+        /// Accepts the next guest or network connection. The inner `accept` is cancel safe.
         async fn accept(&mut self) -> Result<Connection, TransportError> {
             tokio::select! {
                 biased;

@@ -35,7 +35,7 @@ use atomix_client::{ClientOptions, ExpectedName, with_token};
 use atomix_transport::Transport;
 
 use self::anonymous::AnonymousTransport;
-use self::local_acceptor::{AuthenticatedTransport, LocalAcceptor};
+use self::local_acceptor::{LocalAcceptor, LocalTransport};
 #[doc(hidden)]
 pub use self::pool::{OnDemand, Pool, PoolError};
 use crate::credentials::Renewal;
@@ -79,24 +79,22 @@ impl Guest {
 pub(crate) struct GuestRoutes {
     #[cfg(feature = "tls")]
     tls: Option<crate::tls::TlsTransport>,
-    /// The embedded server's address, and the acceptor that opens in-memory connections to it. `None` unless
-    /// there is an embedded server that uses TLS. Only a cluster member can vouch for a guest's certificate.
+    /// The embedded server's address, and the acceptor that opens in-memory connections to it.
     pub(crate) local_acceptor: Option<(Address, LocalAcceptor)>,
+    /// Whether the application provided the transport. Connections only bypass such a transport if they must.
+    is_custom: bool,
     /// The cluster name that the gateway expects the servers to have. The connections of its guests check for
     /// the same name.
     name: Option<ExpectedName>,
 }
 
 impl GuestRoutes {
-    #[cfg_attr(
-        not(feature = "tls"),
-        expect(unused_variables, reason = "only the TLS route uses this variable")
-    )]
     pub(crate) fn of(renewal: &Renewal, name: Option<ExpectedName>) -> Self {
         GuestRoutes {
             #[cfg(feature = "tls")]
             tls: renewal.tls.clone(),
             local_acceptor: None,
+            is_custom: renewal.is_custom,
             name,
         }
     }
@@ -109,19 +107,28 @@ impl GuestRoutes {
         }
     }
 
-    /// Prepares the transport that an embedded server listens on. With TLS, also returns an acceptor, which
-    /// the gateway uses to open in-memory connections to that server for its guests.
+    /// Prepares the transport that an embedded server listens on. Also returns the acceptor with which the
+    /// gateway opens in-memory connections to that server for its guests, if it has a use for one.
     #[cfg(all(unix, feature = "server"))]
     pub(crate) fn with_acceptor(
         &self,
         transport: Arc<dyn Transport>,
     ) -> (Arc<dyn Transport>, Option<LocalAcceptor>) {
-        #[cfg(feature = "tls")]
-        if self.tls.is_some() {
-            let (transport, acceptor) = local_acceptor::with_acceptor(transport);
-            return (transport, Some(acceptor));
+        if self.is_custom && self.anonymous_name().is_none() {
+            return (transport, None);
         }
-        (transport, None)
+        let (transport, acceptor) = local_acceptor::with_acceptor(transport);
+        (transport, Some(acceptor))
+    }
+
+    /// Returns the name that TLS gives to a client without a certificate, or `None` if there is no TLS.
+    #[cfg_attr(not(feature = "tls"), expect(clippy::unused_self, reason = "only TLS has such a name"))]
+    fn anonymous_name(&self) -> Option<String> {
+        #[cfg(feature = "tls")]
+        if let Some(tls) = &self.tls {
+            return Some(format!("atomix://{}/anonymous", tls.cluster().unwrap_or_default()));
+        }
+        None
     }
 }
 
@@ -195,23 +202,30 @@ impl Reception {
 
     /// Returns a transport whose connections have the permissions of `guest`.
     ///
-    /// If the guest presented a certificate, its connections go to the embedded server in this process, which
-    /// relays them to the leader.
+    /// Connections to the embedded server in this process stay in memory, unless that server has a custom
+    /// transport. If the guest presented a certificate, all its connections go to that server, which relays
+    /// them to the leader.
     ///
     /// # Errors
     /// Returns [`Error::Settings`] if the guest presented a certificate and this reception wasn't created
     /// from the client of a [`Replica`](crate::Replica) that uses TLS.
     pub fn transport(&self, guest: &Guest) -> Result<Arc<dyn Transport>, Error> {
-        match (guest, &self.routes.local_acceptor) {
-            (Guest::Anonymous, _) => Ok(self.routes.guard(self.bare.clone())),
-            (Guest::Token(token), _) => Ok(with_token(self.routes.guard(self.bare.clone()), token.clone())),
-            (Guest::Certificate(name), Some((server, acceptor))) => {
-                let vouched = AuthenticatedTransport {
-                    name: name.clone(),
-                    server: server.clone(),
-                    acceptor: acceptor.clone(),
-                };
-                Ok(Arc::new(vouched))
+        let local = self.routes.local_acceptor.clone();
+        let anonymous_name = self.routes.anonymous_name();
+        let anonymous = || {
+            self.routes.guard(match local.clone().filter(|_| !self.routes.is_custom) {
+                Some(local) => {
+                    Arc::new(LocalTransport::new(local, anonymous_name.clone(), Some(self.bare.clone())))
+                }
+                None => self.bare.clone(),
+            })
+        };
+        match (guest, local.clone().filter(|_| anonymous_name.is_some())) {
+            (Guest::Anonymous, _) => Ok(anonymous()),
+            (Guest::Token(token), _) => Ok(with_token(anonymous(), token.clone())),
+            // Only a cluster member can vouch for a guest's certificate.
+            (Guest::Certificate(name), Some(local)) => {
+                Ok(Arc::new(LocalTransport::new(local, Some(name.clone()), None)))
             }
             (Guest::Certificate(_), None) => Err(Error::Settings(
                 "only the cluster's own servers can forward a caller's certificate; use an access token \
