@@ -22,6 +22,7 @@ use tower_service::Service as _;
 
 use super::activity::Activity;
 use super::authority;
+use super::batching::Unanswered;
 use super::connection::reach;
 use super::meters::Limit;
 use super::service::{is_probe, overloaded};
@@ -84,6 +85,7 @@ pub(super) async fn serve_requests(
     let is_stranger = peer.is_https && peer.certificate.is_none();
     let has_capacity = || is_stranger || activity.begin_request(false).is_ok();
     has_capacity();
+    let unanswered = Unanswered::default();
     let service = service_fn(|mut request: Request<Incoming>| {
         let begin = Instant::now();
         request.extensions_mut().insert(peer.clone());
@@ -100,8 +102,10 @@ pub(super) async fn serve_requests(
         // Use a weak reference, because a request's task may outlive its connection and must not keep the
         // connection's permit.
         let on_trial = (is_stranger && !is_probe).then(|| Arc::downgrade(activity));
+        let counted = unanswered.count();
         async move {
             let response = routed.await?;
+            drop(counted);
             if let Some(activity) = on_trial.and_then(|activity| activity.upgrade())
                 && response.status().is_success()
                 && response.headers().get("grpc-status").is_none_or(|code| code == "0")
@@ -131,7 +135,7 @@ pub(super) async fn serve_requests(
     let mut is_stopping = context.is_stopping.clone();
     tokio::select! {
         biased;
-        ended = &mut connection => {
+        ended = unanswered.batching(&mut connection) => {
             if ended.is_err_and(|error| is_excessive_load(&error)) {
                 context.meters.refused(Limit::Http2);
             }

@@ -23,6 +23,7 @@
 mod activity;
 #[cfg(feature = "http2")]
 mod authority;
+mod batching;
 mod certificate;
 mod connection;
 mod connection_table;
