@@ -1,44 +1,27 @@
-//! The Atomix client that acts for a caller, and its cache of open resource handles.
+//! The Atomix client that acts for a caller.
 
-use std::any::{Any, TypeId};
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use atomix::resource::{Resource, ResourceHandle, delegation, idempotency};
 use atomix::{Atomix, ClientState};
-use parking_lot::Mutex;
-use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::sync::{Semaphore, watch};
 
+use super::cache::Cache;
 use crate::problem::{Code, Problem, Result};
 use crate::request::idempotency::is_replay;
-
-/// How long an unused handle is cached. Handles are cached because opening a resource costs a write.
-const IDLE: Duration = Duration::from_secs(10);
-/// The maximum number of idle handles per client. At the limit, the least recently used half is closed.
-const MAX_IDLE_HANDLES: usize = 512;
 
 pub(crate) struct Client {
     pub(crate) atomix: Atomix,
     states: watch::Receiver<ClientState>,
-    kept: Mutex<HashMap<(TypeId, String), CachedHandle>>,
+    /// Open handles, which are cached because opening a resource costs a write.
+    handles: Cache,
+    /// The sources of event streams, which take much more memory than handles.
+    pub(crate) feeds: Cache,
     /// Whether `can_contend` has returned `true`. A cluster never disables a feature.
     is_upgraded: AtomicBool,
     /// Whether `accepts_numbers` has returned `true`.
     has_numbers: AtomicBool,
-}
-
-struct CachedHandle {
-    value: Arc<dyn Any + Send + Sync>,
-    used: Instant,
-}
-
-impl CachedHandle {
-    fn is_in_use(&self) -> bool {
-        Arc::strong_count(&self.value) > 1
-    }
 }
 
 /// A handle whose resource can be opened with its default configuration.
@@ -53,11 +36,12 @@ impl<H: ResourceHandle<State: Resource<Configuration: Default + Sync>> + Clone +
 }
 
 impl Client {
-    pub(crate) fn new(atomix: Atomix) -> Self {
+    pub(crate) fn new(atomix: Atomix, spare_handles: Arc<Semaphore>) -> Self {
         Client {
             states: atomix.states(),
             atomix,
-            kept: Mutex::default(),
+            handles: Cache::new(Some(spare_handles)),
+            feeds: Cache::new(None),
             is_upgraded: AtomicBool::new(false),
             has_numbers: AtomicBool::new(false),
         }
@@ -158,7 +142,8 @@ impl Client {
                 // If opening the resource fails, this request's write hasn't taken effect, so report the
                 // error as *not done*.
                 None => {
-                    self.keep(path, open().await.map_err(|problem| self.explain(path, problem.of_read()))?)
+                    let opened = self.with_room(&open).await;
+                    self.keep(path, opened.map_err(|problem| self.explain(path, problem.of_read()))?)
                 }
             };
             match call(H::clone(&handle)).await {
@@ -177,40 +162,34 @@ impl Client {
         }
     }
 
-    /// Returns the cached value with this type and name, and marks it as recently used.
+    /// See [`Cache::get`].
     pub(crate) fn kept<T: Send + Sync + 'static>(&self, name: &str) -> Option<Arc<T>> {
-        let mut all = self.kept.lock();
-        let kept = all.get_mut(&(TypeId::of::<T>(), name.into()))?;
-        kept.used = Instant::now();
-        kept.value.clone().downcast().ok()
+        self.handles.get(name)
     }
 
-    /// Caches a value until it goes unused for `IDLE` or is evicted. If a concurrent request already cached a
-    /// value with this type and name, returns that one instead.
+    /// See [`Cache::insert`].
     pub(crate) fn keep<T: Send + Sync + 'static>(&self, name: &str, value: T) -> Arc<T> {
-        let value = Arc::new(value);
-        let mut all = self.kept.lock();
-        let mut idle = Vec::from_iter(all.values().filter(|kept| !kept.is_in_use()).map(|kept| kept.used));
-        if idle.len() >= MAX_IDLE_HANDLES {
-            let median = *idle.select_nth_unstable(MAX_IDLE_HANDLES / 2).1;
-            all.retain(|_, kept| kept.is_in_use() || kept.used > median);
-        }
-        let new = || CachedHandle { value: value.clone(), used: Instant::now() };
-        let kept = all.entry((TypeId::of::<T>(), name.into())).or_insert_with(new);
-        kept.value.clone().downcast().unwrap_or(value)
+        self.handles.insert(name, value)
     }
 
     pub(crate) fn forget<T: 'static>(&self, name: &str) {
-        self.kept.lock().remove(&(TypeId::of::<T>(), name.into()));
+        self.handles.remove::<T>(name);
+    }
+
+    /// Opens a handle. If the session has as many as the cluster allows, closes idle ones and tries again.
+    pub(crate) async fn with_room<H, E, O>(&self, open: impl Fn() -> O) -> std::result::Result<H, E>
+    where
+        E: Clone + Into<Problem>,
+        O: Future<Output = std::result::Result<H, E>>,
+    {
+        match open().await {
+            Err(error) if error.clone().into().code == Code::Limit && self.handles.shrink() => open().await,
+            opened => opened,
+        }
     }
 
     pub(crate) fn close_idle(&self) {
-        let now = Instant::now();
-        self.kept.lock().retain(|_, kept| {
-            if kept.is_in_use() {
-                kept.used = now;
-            }
-            now.saturating_duration_since(kept.used) < IDLE
-        });
+        self.handles.close_idle();
+        self.feeds.close_idle();
     }
 }

@@ -6,6 +6,7 @@
 
 mod admission;
 mod bare;
+mod cache;
 mod client;
 mod source;
 mod sources;
@@ -23,6 +24,7 @@ use axum::extract::FromRequestParts;
 use axum::http::HeaderValue;
 use axum::http::request::Parts;
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::admission::Verdict;
@@ -52,12 +54,14 @@ pub(crate) struct Callers {
     pool: Pool<CallerState>,
     sweeper: Once,
     cluster: Mutex<Option<HeaderValue>>,
+    spare_handles: Arc<Semaphore>,
 }
 
 impl Callers {
     pub(crate) fn new(limits: &Limits) -> Self {
         let pool = Pool::new(limits.callers, limits.operation_time);
-        Callers { pool, sweeper: Once::new(), cluster: Mutex::default() }
+        let spare_handles = Arc::new(Semaphore::new(cache::SPARE_HANDLES));
+        Callers { pool, sweeper: Once::new(), cluster: Mutex::default(), spare_handles }
     }
 
     /// Returns the ID of the cluster that a caller's client last connected to. A client never moves to
@@ -244,7 +248,7 @@ impl Caller {
             if let Some(cluster) = atomix.session().await.ok().and_then(|session| session.cluster()) {
                 *self.shared.callers.cluster.lock() = HeaderValue::try_from(cluster.to_string()).ok();
             }
-            Ok(Client::new(atomix))
+            Ok(Client::new(atomix, self.shared.callers.spare_handles.clone()))
         };
         place.get(self.shared.limits.operation_time, connect).await.map_err(|Refusal(problem)| problem)
     }

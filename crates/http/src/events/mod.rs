@@ -128,18 +128,18 @@ where
     let client = caller.client().await?;
     // A feed stores its events as text, so readers can only share it if they use the same form of JSON.
     let name = &format!("{} {name}", if Style::current().is_response_tagged { "tagged" } else { "plain" });
-    let feed = match client.kept::<Feed>(name).filter(|feed| !feed.ring.lock().has_ended()) {
+    let feed = match client.feeds.get::<Feed>(name).filter(|feed| !feed.ring.lock().has_ended()) {
         // Query the cluster before reusing an existing subscription. Otherwise, a partitioned server could
         // present its buffered events as current, or accept a token that was revoked.
         Some(feed) => client.atomix.sees_all_sessions().await.map(|_| feed)?,
         None => {
             caller.shared.events.admit_feed()?;
             let source = subscribe.await?;
-            if client.kept::<Feed>(name).is_some_and(|feed| feed.ring.lock().has_ended()) {
-                client.forget::<Feed>(name);
+            if client.feeds.get::<Feed>(name).is_some_and(|feed| feed.ring.lock().has_ended()) {
+                client.feeds.remove::<Feed>(name);
             }
             let ring = Ring::new(caller.shared.events.clone(), RandomState::new().hash_one(name), content);
-            client.keep(name, Feed::start(ring, source, client.atomix.clone()))
+            client.feeds.insert(name, Feed::start(ring, source, client.atomix.clone()))
         }
     };
     Ok(reader::respond(feed, resume.last.as_deref(), place, caller, None))

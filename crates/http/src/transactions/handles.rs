@@ -224,15 +224,12 @@ impl Source<'_> {
     }
 
     async fn open<H: Plain>(self, path: &str, handles: &mut ByPath<H>) -> Result<(), Error> {
-        let handle = match self.client.and_then(|client| client.kept::<H>(path)) {
-            Some(kept) => H::clone(&kept),
-            None => {
-                let handle: H = self.atomix.get(path).await?;
-                if let Some(client) = self.client {
-                    client.keep(path, handle.clone());
-                }
-                handle
+        let handle = match self.client {
+            Some(client) if let Some(kept) = client.kept::<H>(path) => H::clone(&kept),
+            Some(client) => {
+                H::clone(&client.keep(path, client.with_room(|| self.atomix.get::<H>(path)).await?))
             }
+            None => self.atomix.get(path).await?,
         };
         handles.insert(path.into(), handle);
         Ok(())
