@@ -193,8 +193,8 @@ pub(crate) async fn create_fenced<H: Plain, T, F: Future<Output = Result<T>>>(
     let client = caller.client().await?;
     let open = || async {
         // Opening `H` may prepare the resource, for example by turning a queue into a task queue.
-        let _prepared: H = client.atomix.get(path).await?;
-        let Bare(handle) = client.atomix.get::<Bare<H::State>>(path).await?;
+        let _prepared: H = client.open(path).await?;
+        let Bare(handle) = client.with_room(|| client.atomix.get::<Bare<H::State>>(path)).await?;
         Ok(handle)
     };
     client.call(path, open, |handle: Handle<H::State>| call(caller.with_key(handle.fenced(token)))).await

@@ -165,12 +165,21 @@ pub(crate) struct Problem {
     pub(crate) grant: Option<u64>,
     /// How long the problem will last, if that is known.
     pub(crate) retry_after: Option<Duration>,
+    /// Whether the session has as many handles as the cluster allows.
+    pub(crate) lacks_handles: bool,
     pub(crate) detail: String,
 }
 
 impl Problem {
     pub(crate) fn new(code: Code, detail: impl Display) -> Self {
-        Problem { code, reason: None, grant: None, retry_after: None, detail: detail.to_string() }
+        Problem {
+            code,
+            reason: None,
+            grant: None,
+            retry_after: None,
+            lacks_handles: false,
+            detail: detail.to_string(),
+        }
     }
 
     pub(crate) fn because(self, reason: impl Into<Option<Reason>>) -> Self {
@@ -265,7 +274,9 @@ impl<E: Into<Error>> From<E> for Problem {
         {
             return Problem::new(code, format!("{error}; {advice}"));
         }
-        Problem::new(code, &error).because(Reason::of(&error).filter(|_| code == Code::Refused))
+        let lacks_handles = matches!(error, Error::Resource(ResourceError::NotDone(NotDone::TooManyHandles)));
+        let reason = Reason::of(&error).filter(|_| code == Code::Refused);
+        Problem { lacks_handles, reason, ..Problem::new(code, &error) }
     }
 }
 

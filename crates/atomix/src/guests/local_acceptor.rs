@@ -80,6 +80,11 @@ impl Transport for LocalTransport {
         self.network.as_ref().map_or_else(|| Ok(written.to_vec()), |network| network.addresses(written))
     }
 
+    async fn is_shared(&self, address: &str) -> bool {
+        let Some(network) = &self.network else { return false };
+        network.is_shared(address).await
+    }
+
     fn frame_bytes(&self) -> usize {
         self.network.as_ref().map_or(4 << 20, |network| network.frame_bytes())
     }

@@ -176,6 +176,11 @@ impl Client {
         self.handles.remove::<T>(name);
     }
 
+    /// Opens a handle without caching it, and creates the resource if it doesn't exist.
+    pub(crate) async fn open<H: Plain>(&self, path: &str) -> std::result::Result<H, atomix::Error> {
+        self.with_room(|| self.atomix.get(path)).await
+    }
+
     /// Opens a handle. If the session has as many as the cluster allows, closes idle ones and tries again.
     pub(crate) async fn with_room<H, E, O>(&self, open: impl Fn() -> O) -> std::result::Result<H, E>
     where
@@ -183,7 +188,7 @@ impl Client {
         O: Future<Output = std::result::Result<H, E>>,
     {
         match open().await {
-            Err(error) if error.clone().into().code == Code::Limit && self.handles.shrink() => open().await,
+            Err(error) if error.clone().into().lacks_handles && self.handles.shrink() => open().await,
             opened => opened,
         }
     }

@@ -112,7 +112,7 @@ async fn add_to_number(
 ))]
 async fn watch_number(caller: Caller, At(path): At, _: NoParams, resume: Resume) -> Result<Response> {
     let subscribe = async {
-        let number: DistributedLong = caller.client().await?.atomix.get(&path).await?;
+        let number: DistributedLong = caller.client().await?.open(&path).await?;
         Ok(unfold(number.watch().await?, |mut numbers: ValueWatch<i64>| async move {
             let number = numbers.next().await.map_err(events::end_of);
             Some((number.and_then(|number| Event::new("value", &number)), numbers))

@@ -65,7 +65,7 @@ async fn publish(
 ))]
 async fn follow_topic(caller: Caller, At(path): At, _: NoParams, resume: Resume) -> Result<Response> {
     let subscribe = async {
-        let topic: Topic = caller.client().await?.atomix.get(&path).await?;
+        let topic: Topic = caller.client().await?.open(&path).await?;
         Ok(unfold(topic.on_message().await?, |mut messages: Messages<Any>| async move {
             let message = messages.next().await.map_err(events::end_of);
             Some((message.and_then(|message| Event::new("message", &Data(message))), messages))

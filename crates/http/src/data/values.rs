@@ -218,7 +218,7 @@ async fn set_value_ttl(
 ))]
 async fn watch_value(caller: Caller, At(path): At, _: NoParams, resume: Resume) -> Result<Response> {
     let subscribe = async {
-        let variable: Variable = caller.client().await?.atomix.get(&path).await?;
+        let variable: Variable = caller.client().await?.open(&path).await?;
         Ok(unfold(variable.watch().await?, |mut values: Values<Any>| async move {
             let event = match values.next().await {
                 Ok(Some(value)) => Event::new("value", &Data(value)),

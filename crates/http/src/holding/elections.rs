@@ -101,7 +101,7 @@ async fn get_leader(caller: Caller, At(path): At, _: NoParams) -> Result<Json<El
 ))]
 async fn watch_leader(caller: Caller, At(path): At, _: NoParams, resume: Resume) -> Result<Response> {
     let subscribe = async {
-        let election: Election = caller.client().await?.atomix.get(&path).await?;
+        let election: Election = caller.client().await?.open(&path).await?;
         Ok(unfold(election.watch_with_data().await?, |mut leaders: LeaderWatch| async move {
             let leader = leaders.next().await.map_err(events::end_of);
             let leader = leader.and_then(|leader| leader.as_ref().map(ElectedLeader::of).transpose());

@@ -125,7 +125,7 @@ async fn list_group(caller: Caller, At(path): At, _: NoParams) -> Result<Json<Gr
 ))]
 async fn watch_group(caller: Caller, At(path): At, _: NoParams, resume: Resume) -> Result<Response> {
     let subscribe = async {
-        let group: Group = caller.client().await?.atomix.get(&path).await?;
+        let group: Group = caller.client().await?.open(&path).await?;
         Ok(unfold((group.view().await?, true), |(members, is_first): (Members<Any>, bool)| async move {
             let changed = if is_first { Ok(()) } else { members.changed().await.map_err(events::end_of) };
             let event = changed

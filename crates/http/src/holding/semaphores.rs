@@ -136,7 +136,9 @@ async fn set_permits(
 ) -> Result<Json<Resized>> {
     let client = caller.client().await?;
     // Don't cache the handle. If the write fails, it would keep a new semaphore alive with this total.
-    let opened = client.atomix.open::<Bare<Semaphore>>(&path, &Some(permits), Sharing::Shared).await;
+    let total = Some(permits);
+    let opened =
+        client.with_room(|| client.atomix.open::<Bare<Semaphore>>(&path, &total, Sharing::Shared)).await;
     let opened = opened.map_err(|error| client.explain(&path, Problem::from(error).of_read()))?;
     let Bare(semaphore) = caller.with_key(opened);
     let set = semaphore.command(&SetPermits { permits }).await;

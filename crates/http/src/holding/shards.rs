@@ -96,7 +96,8 @@ async fn join_shards(
     // Check this first, so that a join that can't succeed doesn't create the shards.
     request.check_shards().await?;
     let client = caller.client().await?;
-    let opened = client.atomix.open(&path, &Some(layout.checked()?), atomix::Sharing::Shared).await;
+    let checked = Some(layout.checked()?);
+    let opened = client.with_room(|| client.atomix.open(&path, &checked, atomix::Sharing::Shared)).await;
     let shards: DistributedShards<Any> =
         opened.map_err(|error| client.explain(&path, Problem::from(error).of_read()))?;
     let mut member = shards.member(&name, &data.map_or(Any::Null, |data| data.0));

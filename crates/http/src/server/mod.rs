@@ -23,6 +23,7 @@
 mod activity;
 #[cfg(feature = "http2")]
 mod authority;
+#[cfg(feature = "http2")]
 mod batching;
 mod certificate;
 mod connection;

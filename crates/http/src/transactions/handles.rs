@@ -226,9 +226,7 @@ impl Source<'_> {
     async fn open<H: Plain>(self, path: &str, handles: &mut ByPath<H>) -> Result<(), Error> {
         let handle = match self.client {
             Some(client) if let Some(kept) = client.kept::<H>(path) => H::clone(&kept),
-            Some(client) => {
-                H::clone(&client.keep(path, client.with_room(|| self.atomix.get::<H>(path)).await?))
-            }
+            Some(client) => H::clone(&client.keep(path, client.open::<H>(path).await?)),
             None => self.atomix.get(path).await?,
         };
         handles.insert(path.into(), handle);

@@ -12,6 +12,7 @@ use super::values::duration;
 use super::{At, ResourceQuery, ValueAt, WaitLimit};
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   atomix tasks configure /mails --attempts 10 --backoff 1s..1h --cluster 127.0.0.1:8701
@@ -222,13 +223,7 @@ that are already waiting keep their due times.
 
 The command reads all settings and then writes them back, so two concurrent runs can undo each
 other's changes.")]
-    #[command(mut_group("TaskSettings", |settings| settings.required(true)))]
-    Configure {
-        #[command(flatten)]
-        look: ResourceQuery,
-        #[command(flatten)]
-        settings: TaskSettings,
-    },
+    Configure(Configure),
     /// Submits a task at a fixed interval or on a cron schedule, until you stop it
     #[command(after_help = "\
 Examples:
@@ -382,4 +377,14 @@ pub(crate) enum MissedTicks {
     Latest,
     All,
     Skip,
+}
+
+/// Arguments of `atomix tasks configure`.
+#[derive(Debug, clap::Args)]
+#[command(mut_group("TaskSettings", |settings| settings.required(true)))]
+pub(crate) struct Configure {
+    #[command(flatten)]
+    pub(crate) look: ResourceQuery,
+    #[command(flatten)]
+    pub(crate) settings: TaskSettings,
 }

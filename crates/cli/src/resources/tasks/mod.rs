@@ -49,7 +49,7 @@ pub(crate) async fn run(args: Tasks) -> Result<u8> {
         Tasks::Discard(task) => manage::discard(&task).await?,
         Tasks::Pause { at, duration } => manage::pause(&at, duration).await?,
         Tasks::Resume(at) => manage::resume(&at).await?,
-        Tasks::Configure { look, settings } => settings::configure(&look, &settings).await?,
+        Tasks::Configure(new) => settings::configure(&new.look, &new.settings).await?,
         Tasks::Schedule(args) => schedule::run(&args).await?,
         Tasks::Schedules(look) => schedule::list(&look).await?,
         Tasks::ForgetSchedule { at, name } => schedule::forget(&at, &name).await?,

@@ -187,7 +187,7 @@ pub(super) async fn watch<E: Elements>(
 ) -> Result<Response> {
     let name = format!("{} {path} {selection:?}", std::any::type_name::<E>());
     let show: fn(Any) -> Element = E::show;
-    let open = async { Ok::<_, Problem>(caller.client().await?.atomix.get::<E>(path).await?.into_map()) };
+    let open = async { Ok::<_, Problem>(caller.client().await?.open::<E>(path).await?.into_map()) };
     if sync == Some(true) {
         let subscribe = async move {
             let changes = open.await?.with_queue(SYNC_QUEUE).watch_range(selection).await?;

@@ -117,14 +117,14 @@ async fn watch_map(
             return Err(Problem::malformed("`sync` and `batches` can't be used together"));
         }
         let subscribe = async {
-            let map: Map = caller.client().await?.atomix.get(&path).await?;
+            let map: Map = caller.client().await?.open(&path).await?;
             // The stream's own first event, which is `ready` or `gap`, stands for the first `Restart`.
             Ok(start(map.with_queue(SYNC_QUEUE)).await?.syncing().skip(1).map(sync_event))
         };
         events::private_stream(caller.clone(), resume, Box::pin(subscribe)).await?
     } else {
         let subscribe = async {
-            let map: Map = caller.client().await?.atomix.get(&path).await?;
+            let map: Map = caller.client().await?.open(&path).await?;
             let changes = start(map.clone()).await?;
             Ok(if watch.batches == Some(true) {
                 Either::Left(unfold(Batches::new(&map, changes), |mut batches: Batches| async move {
