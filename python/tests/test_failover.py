@@ -106,7 +106,7 @@ def test_a_retry_skips_the_idle_connections_to_a_silent_server(relay: Relay, pat
 
 
 def idle(atomix: Client) -> list[object]:
-    return list(atomix._link.local.transport._idle)
+    return list(atomix._link.local.transport._pool.idle)
 
 
 @pytest.mark.parametrize("status", [404, 302])

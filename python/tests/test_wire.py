@@ -98,11 +98,11 @@ def test_a_header_cannot_start_another(stack: ExitStack) -> None:
 
 
 def test_idle_connections_are_closed(dev: Dev, path: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("atomix_client._core.transport.IDLE_TIME", 0.2)
+    monkeypatch.setattr("atomix_client._core.pool.IDLE_TIME", 0.2)
     with Client(dev.url) as atomix:
         for _ in range(2):
             assert [atomix.number(path).get() for _ in range(3)] == [0, 0, 0]
-            until(lambda: not atomix._link.local.transport._idle)
+            until(lambda: not atomix._link.local.transport._pool.idle)
 
 
 def test_a_host_is_named_in_ascii_and_without_its_usual_port() -> None:

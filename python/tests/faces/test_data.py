@@ -170,4 +170,4 @@ async def test_a_forgotten_client_and_its_watch_close_their_sockets(relay: Relay
     feed = watch._opened()
     transport = number._link.local.transport
     del number, watch
-    await until(lambda: feed.is_stale and not transport._idle)
+    await until(lambda: feed.is_stale and not transport._pool.idle)

@@ -16,11 +16,12 @@ from weakref import WeakSet
 
 from .._errors import Unavailable
 from .._time import now
-from . import native
+from . import direct, native
+from .endpoint import Endpoint
 from .feed import BACKLOG, Feed
 from .loop import post, spawn
 from .request import Poll, Reply, Request
-from .settings import Settings
+from .settings import Identity, Settings
 from .transport import Transport
 from .wire import Wire
 
@@ -35,7 +36,6 @@ SETTLING_TIME = 4.0
 """Maximum seconds to wait for the streams and sessions to catch up with a change."""
 
 _PROXY_URL = re.compile(r"http://(?:127\.0\.0\.1|localhost):\d+/pytest-atomix/(\d+)")
-_Socket: type[socket.socket] = native.original("socket", "socket")
 
 
 class _Follower:
@@ -45,12 +45,12 @@ class _Follower:
         self.connections: WeakSet[Connection] = WeakSet()
         self.is_connected = True
         # Connect before the client's first call, which must already know whether there is an outage.
-        with _Socket() as end, end.makefile("rb", 0) as lines:
+        with native.Socket() as end, end.makefile("rb", 0) as lines:
             end.settimeout(SETTLING_TIME)
             end.connect(("127.0.0.1", port))
             end.sendall(b'["follow", null]\n')
             self.state: dict[str, Any] = json.loads(lines.readline())
-            kept = _Socket(fileno=end.detach())
+            kept = native.Socket(fileno=end.detach())
         post(lambda: spawn(self._follow(kept)))
 
     async def _follow(self, end: socket.socket) -> None:
@@ -71,7 +71,7 @@ class _Follower:
                 session._end("its session expired")
             elif not self.state["is_outage"]:
                 # Wait for the releases and task results that an outage has held up.
-                releases += [it.returning for it in session.holdings.values() if it.returning]
+                releases += [it.returning for it in session.held() if it.returning]
         feeds = [feed for connection in connections for feed in connection._feeds]
         deadline = now() + SETTLING_TIME
         # Always yield once, because a lost grant notifies its block in a callback.
@@ -102,10 +102,10 @@ class _HastyTransport(Transport):
         usual = super().overtime(wait)
         return min(usual, OUTAGE_TIMEOUT) if self._follower.state["is_outage"] else usual
 
-    async def begin(self, url: str, request: Request, deadline: float) -> Wire:
+    async def _connect(self, wire: Wire, endpoint: Endpoint, request: Request, identity: Identity) -> None:
         # Register here, on the I/O thread, because the follower must not see a half-built connection.
         self._follower.connections.add(self._connection)
-        return await super().begin(url, request, deadline)
+        await super()._connect(wire, endpoint, request, identity)
 
     async def _attempt(self, url: str, request: Request, deadline: float) -> Reply:
         reply = await super()._attempt(url, request, deadline)
@@ -114,6 +114,7 @@ class _HastyTransport(Transport):
             isinstance(request, Poll) or request.wait or request.is_hurried or request.route == "sessions"
         )
         if reply.problem.get("is_injected") and not is_wait:
+            await direct.move()
             await asyncio.sleep(FAILURE_PAUSE)
             raise request.failure(Unavailable, reply.detail, reply.code)
         return reply

@@ -3,6 +3,8 @@
 A session can have only one request for each lock. When a second thread wants the lock, the client therefore
 uses a second session, and the cluster provides mutual exclusion between threads just as it does between
 processes. Only one caller at a time waits in the cluster for each lock. The others queue locally behind it.
+
+If nobody else in the client has or wants a lock, its caller skips that queue, and asks on its own thread.
 """
 
 import asyncio
@@ -13,10 +15,11 @@ from weakref import WeakValueDictionary
 
 from .._errors import AtomixError, Closed, Lost, Unavailable, Unknown
 from .._time import milliseconds, now
+from . import direct
 from .holding import Holding
 from .job import LEEWAY, STALLED, Job
-from .loop import log, post, spawn
-from .request import NO_BODY, Request
+from .loop import is_io_thread, log, post, spawn
+from .request import NO_BODY, Reply, Request
 from .session import CLOSING_TIME, Session
 from .survivals import Survivals
 from .time_limit import TimeLimits
@@ -24,8 +27,10 @@ from .transport import Transport
 
 POLL_TIME = 10.0
 """Maximum seconds that a single long-poll request waits for a grant."""
-SESSION_GRANTS = 512
-"""The most grants that the client puts in one session. By default, a server allows twice as many."""
+DIRECT_POLL_TIME = 0.25
+"""The same for a request that begins on its caller's thread, where it has no slot for waits."""
+DIRECT_KINDS = ("lock", "permits", "leadership", "membership")
+"""The grants that a caller can acquire and release on its own thread."""
 WITHDRAWAL_TIME = 1.0
 """Maximum seconds that a caller who didn't get a grant waits for the cluster to withdraw its request."""
 
@@ -53,13 +58,29 @@ class Grants:
         until = now() + timeout
         deadline = until + self._transport.overtime(timeout)
         work = self._acquire(holding, until if timeout else 0, deadline)
-        return Job(work, deadline - now(), lambda: Unavailable(STALLED))
+        is_direct = holding.slot.kind in DIRECT_KINDS
+        return Job(work, deadline - now(), lambda: Unavailable(STALLED), is_direct=is_direct)
 
     async def _acquire(self, holding: Holding, until: float, deadline: float) -> bool:
-        self._check_open()
-        if holding.is_ended:
-            return False
-        holding.asking = asking = spawn(self._queue(holding, until, deadline))
+        is_placed = not is_io_thread() and self._place_directly(holding)
+        if not is_placed:
+            await direct.move()
+            self._check_open()
+            if holding.is_ended:
+                return False
+        work = (self._ask if is_placed else self._queue)(holding, until, deadline)
+
+        def adopt() -> None:
+            holding.asking = spawn(work)
+            if holding.is_ended or self._is_closed:
+                holding.asking.cancel()
+
+        if await direct.begin(work, adopt):
+            # Every other outcome moves to the I/O thread.
+            self._check_open()
+            return True
+        asking = holding.asking
+        assert asking
         self._waiting.add(holding)
         try:
             await asyncio.wait([asking])
@@ -82,18 +103,23 @@ class Grants:
         async with gate:
             if timer:
                 timer.cancel()
-            try:
-                return await self._poll(holding, until, deadline)
-            finally:
-                if not holding.grant and (session := self._session_of(holding)):
-                    patience = min(WITHDRAWAL_TIME, deadline - now())
-                    await asyncio.wait([session.give_back(holding)], timeout=patience)
+            return await self._ask(holding, until, deadline)
+
+    async def _ask(self, holding: Holding, until: float, deadline: float) -> bool:
+        try:
+            return await self._poll(holding, until, deadline)
+        finally:
+            # After an exception on the caller's thread, `abandon` withdraws the request.
+            if not holding.grant and is_io_thread() and (session := self._session_of(holding)):
+                patience = min(WITHDRAWAL_TIME, deadline - now())
+                await asyncio.wait([session.give_back(holding)], timeout=patience)
 
     async def _poll(self, holding: Holding, until: float, deadline: float) -> bool:
         while True:
             try:
                 session = self._session_of(holding) or await self._place(holding, deadline)
-                wait = max(0, min(until - now(), session.validity, POLL_TIME))
+                longest = POLL_TIME if is_io_thread() else DIRECT_POLL_TIME
+                wait = max(0, min(until - now(), session.validity, longest))
                 request = session.asking(holding, wait, until)
                 with self._survivals.attached(request, holding.slot):
                     reply = await session.send(request, min(deadline, now() + wait + POLL_TIME))
@@ -107,20 +133,13 @@ class Grants:
                 elif error.code != "session-ended":
                     raise
                 continue
+            if reply.status == 200 and self._accept(holding, session, reply):
+                return True
+            await direct.move()
             if reply.status == 200:
-                promised = reply.sent + reply.data["valid_for_ms"] / 1000
-                kept = max(promised, session.valid_until if holding.slot.take else 0)
-                # If the response was delayed, the grant might expire before the next renewal. In that case,
-                # repeat the request, which returns the same grant with a fresh validity.
-                if kept - now() > session.validity / 2 and not session.is_ended:
-                    holding.confirm(reply.data, reply.sent, session.valid_until)
-                    holding.cluster = session.cluster
-                    holding.watch_clock(session.validity)
-                    if holding.slot.kind == "task":
-                        self._time_limits.watch(holding)
-                        session.listener.watch()
-                    return True
-            elif reply.reason == "waiting-period":
+                # Repeating the request returns the same grant with a fresh validity.
+                continue
+            if reply.reason == "waiting-period":
                 left = reply.problem["retry_after_ms"] / 1000
                 if now() + left >= until:
                     raise request.refusal(reply)
@@ -138,6 +157,23 @@ class Grants:
                     return False
                 await self._transport.slots.rest(request, until)
 
+    def _accept(self, holding: Holding, session: Session, reply: Reply) -> bool:
+        """Records a grant, unless its response was so late that it might expire before the next renewal."""
+        promised = reply.sent + reply.data["valid_for_ms"] / 1000
+        kept = max(promised, session.valid_until if holding.slot.take else 0)
+        if kept - now() <= session.validity / 2 or session.is_ended:
+            return False
+        holding.cluster = session.cluster
+        holding.confirm(reply.data, reply.sent, session.valid_until)
+        if session.is_ended:
+            # The I/O thread has just ended the session, and may not have seen this grant.
+            holding.lose("its session has ended", reason="session_ended")
+        holding.watch_clock(session.validity)
+        if holding.slot.kind == "task":
+            self._time_limits.watch(holding)
+            session.listener.watch()
+        return True
+
     def _waits_for_rotation(self, holding: Holding) -> bool:
         """Returns whether to keep waiting after the servers rejected the client's certificate."""
         # Workers, candidates and shard members run unattended, so they also wait if they start before their
@@ -151,17 +187,20 @@ class Grants:
             None,
         )
 
+    def _place_directly(self, holding: Holding) -> bool:
+        """Reserves the holding's slot from any thread, if no open session is using that slot."""
+        sessions = self.open_sessions()
+        if self._is_closed or holding.is_ended or any(holding.slot in it.holdings for it in sessions):
+            return False
+        return any(session.place(holding) for session in sessions)
+
     async def _place(self, holding: Holding, deadline: float) -> Session:
         """Reserves the holding's slot in a session that has it free, opening a new session if necessary."""
+        await direct.move()
         while True:
             self._sessions = self.open_sessions()
-            is_member = holding.slot.kind == "shard-member"
             for session in self._sessions:
-                if session.is_reserved or (is_member and session.holdings):
-                    continue
-                if holding.slot not in session.holdings and len(session.holdings) < SESSION_GRANTS:
-                    session.is_reserved = is_member
-                    session.holdings[holding.slot] = holding
+                if session.place(holding):
                     return session
             if self._opening is None or self._opening.done():
                 self._opening = spawn(self._open(min(deadline, now() + POLL_TIME)))
@@ -184,7 +223,8 @@ class Grants:
         def give_up() -> None:
             if holding.asking:
                 holding.asking.cancel()
-            if holding.grant and (session := self._session_of(holding)):
+            # A holding that has a slot but no task was interrupted while it asked on its caller's thread.
+            if (holding.grant or not holding.asking) and (session := self._session_of(holding)):
                 if holding.return_delay:
                     asyncio.get_running_loop().call_later(holding.return_delay, session.give_back, holding)
                 else:
@@ -192,7 +232,28 @@ class Grants:
 
         if not holding.is_inherited:
             holding.end()
-            post(give_up)
+            if not (holding.releaser or holding.is_settled):
+                post(give_up)
+
+    def release(self, holding: Holding) -> Job[None]:
+        """Returns a job that does what `abandon` and `returned` do. If it raises, call `abandon`."""
+        if holding.slot.kind not in DIRECT_KINDS or is_io_thread():
+            self.abandon(holding)
+            return self.returned(holding)
+        return Job(self._release(holding), CLOSING_TIME, lambda: None, is_direct=True)
+
+    async def _release(self, holding: Holding) -> None:
+        caller = object()
+        try:
+            if holding.end_directly(caller) and (session := self._session_of(holding)):
+                await session.give_back_directly(holding)
+        finally:
+            if holding.releaser is caller:
+                holding.releaser = None
+            self.abandon(holding)
+        if not holding.is_settled:
+            await direct.move()
+            await self._returned(holding)
 
     def returned(self, holding: Holding) -> Job[None]:
         """Returns a job that waits up to `CLOSING_TIME` for the cluster to confirm an `abandon`."""
@@ -289,13 +350,13 @@ class Grants:
             self.abandon(holding)
         sessions = self.open_sessions()
         for session in sessions:
-            for holding in session.holdings.values():
+            for holding in session.held():
                 if holding.is_spent:
                     holding.lose("its client was closed")
                     session.give_back(holding)
         # Wait for task results that are still in flight, because the cluster won't accept them once their
         # session is closed.
-        reports = [it.returning for session in sessions for it in session.holdings.values() if it.slot.take]
+        reports = [it.returning for session in sessions for it in session.held() if it.slot.take]
         if pending := [task for task in (self._opening, *reports) if task]:
             await asyncio.wait(pending, timeout=CLOSING_TIME)
         await asyncio.gather(*(session.close() for session in self.open_sessions()))

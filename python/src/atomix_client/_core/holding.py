@@ -3,15 +3,15 @@
 import asyncio
 import math
 import os
+import secrets
 import sys
-import uuid
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from .._telemetry import counter
 from .._time import now
 from . import native
-from .loop import log, post
+from .loop import is_io_thread, log, post
 from .request import NO_BODY
 from .transport import ATTEMPT_TIME
 
@@ -56,8 +56,8 @@ class Holding:
     def __init__(
         self, kind: str, path: str, query: Mapping[str, object] | None = None, body: Any = NO_BODY
     ) -> None:
-        self.slot = Slot(kind, path, uuid.uuid4().hex if kind in ("item", "task") else None)
-        self.key = uuid.uuid4().hex
+        self.slot = Slot(kind, path, secrets.token_hex(16) if kind in ("item", "task") else None)
+        self.key = secrets.token_hex(16)
         """The idempotency key that tells the cluster which requests are repeats of this one."""
         self.query = dict(query or {})
         self.body = body
@@ -92,9 +92,13 @@ class Holding:
         self.obstacle: str | None = None
         """The cause of the last failed renewal."""
         self.on_loss: Callable[[], object] = lambda: None
-        self.over = asyncio.Event()
+        self.needs_timer = False
+        """Whether the grant arrived on its caller's thread, so that its session must call `watch_clock`."""
+        self.releaser: object = None
+        """The caller that is releasing the grant on its own thread, if any. Nobody else may release it."""
         self.asking: asyncio.Task[bool] | None = None
         self.returning: asyncio.Task[None] | None = None
+        self._over: asyncio.Event | None = None
         self._loss: str | None = None
         self._pid = os.getpid()
         self._lock = native.RLock()
@@ -109,6 +113,16 @@ class Holding:
     @property
     def is_inherited(self) -> bool:
         return self._pid != os.getpid()
+
+    @property
+    def over(self) -> asyncio.Event:
+        """Set once the grant is lost or ended. Made on demand, because setting it wakes the I/O thread."""
+        with self._lock:
+            if self._over is None:
+                self._over = asyncio.Event()
+                if self.is_ended or self._loss:
+                    self._over.set()
+            return self._over
 
     def loss(self) -> str | None:
         """Returns why the grant was lost, or `None` if it wasn't.
@@ -161,7 +175,16 @@ class Holding:
         with self._lock:
             self.loss()
             self.is_ended = True
-        post(self.over.set)
+        if self._over:
+            post(self._over.set)
+
+    def end_directly(self, caller: object) -> bool:
+        """Like `end`, but returns whether `caller` has become the `releaser` of a grant that was intact."""
+        with self._lock:
+            if not (self.loss() or self.is_ended):
+                self.releaser = caller
+            self.end()
+            return self.releaser is caller
 
     def watch_clock(self, validity: float) -> None:
         """Runs periodically to detect an expired grant promptly, and to measure the I/O thread's delay."""
@@ -170,7 +193,9 @@ class Holding:
             self._delay = self._present_delay()
             # Tick at least once a second, because the loop's wait doesn't advance during system sleep.
             self._next_tick = min(now() + min(1, validity / 10), self.kept_until)
-            asyncio.get_running_loop().call_at(self._next_tick, self.watch_clock, validity)
+            self.needs_timer = not is_io_thread()
+            if not self.needs_timer:
+                asyncio.get_running_loop().call_at(self._next_tick, self.watch_clock, validity)
 
     def yield_to_renewal(self) -> None:
         """Pauses the calling thread so that a delayed renewal can finish.

@@ -117,6 +117,10 @@ def _running() -> _Loop:
     return _loops.setdefault(os.getpid(), loop)
 
 
+def is_io_thread() -> bool:
+    return isinstance(asyncio._get_running_loop(), _Loop)
+
+
 def post(callback: Callable[[], object]) -> None:
     """Schedules `callback` on the I/O thread. Safe to call from any thread or from a signal handler.
 

@@ -50,7 +50,7 @@ class LossListener:
 
     async def _poll(self) -> None:
         session = self._session
-        while not session.is_ended and any(map(_is_running_task, session.holdings.values())):
+        while not session.is_ended and any(map(_is_running_task, session.held())):
             wait = min(WAIT, session.validity)
             known = ",".join(str(it["grant"]) for it in self._lost)
             query = {"wait_ms": milliseconds(wait), "known": known or None}
@@ -71,7 +71,7 @@ class LossListener:
         if not self._lost:
             return
         causes = {it["grant"]: it["cause"] for it in self._lost}
-        for holding in self._session.holdings.values():
+        for holding in self._session.held():
             if cause := causes.get(holding.grant.get("grant")):
                 if _is_running_task(holding):
                     # The cluster doesn't say that the time limit was the cause.

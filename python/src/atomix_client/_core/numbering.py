@@ -30,14 +30,17 @@ class Writer:
 
 
 class Writers:
-    """The writers of one client in one process. Only the I/O thread may use this class."""
+    """The writers of one client in one process. Safe to use from any thread."""
 
     def __init__(self) -> None:
         self._idle: deque[Writer] = deque()
 
     def take(self) -> Writer:
         # Prefer the latest writer, so that the records of the others can expire.
-        return self._idle.pop() if self._idle else Writer(self._idle)
+        try:
+            return self._idle.pop()
+        except IndexError:
+            return Writer(self._idle)
 
     def forget(self) -> None:
         """Abandons all writers, because another process uses them too."""

@@ -16,15 +16,17 @@ class Outage:
         if self._is_reported:
             return
         # Restart the clock if the client was idle, because the cluster may have been fine in the meantime.
-        if self._since is None or sent - self._last_failure > PATIENCE:
-            self._since = at
+        since = self._since
+        if since is None or sent - self._last_failure > PATIENCE:
+            since = self._since = at
         self._last_failure = at
-        if at - self._since >= PATIENCE:
+        if at - since >= PATIENCE:
             self._is_reported = True
-            log.warning("the client's requests have been failing for %.0f s (%s)", at - self._since, cause)
+            log.warning("the client's requests have been failing for %.0f s (%s)", at - since, cause)
 
     def served(self, at: float) -> None:
-        if self._is_reported and self._since is not None:
-            log.info("the client's requests are succeeding again after %.0f s", at - self._since)
-        self._since = None
-        self._is_reported = False
+        """Safe to call from any thread."""
+        since, self._since = self._since, None
+        was_reported, self._is_reported = self._is_reported, False
+        if was_reported and since is not None:
+            log.info("the client's requests are succeeding again after %.0f s", at - since)

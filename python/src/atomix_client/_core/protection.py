@@ -5,6 +5,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from .._errors import AtomixError, Fenced, Lost, LostFence, LostInDoubt, Unavailable
+from .._time import now
 from .guarding import GrantScope
 from .job import STALLED, Job
 from .link import Link
@@ -95,6 +96,10 @@ class Protection:
             holding = guard.holding
             with suppress(Lost):
                 await guard.link.local.grants.refresh(holding)
+            # A release on another thread has no task to wait for, but soon ends or gets one.
+            until = now() + CLOSING_TIME
+            while holding.releaser and now() < until:
+                await asyncio.sleep(0.01)
             if holding.returning:
                 await asyncio.wait([holding.returning], timeout=CLOSING_TIME)
             if guard.loss():

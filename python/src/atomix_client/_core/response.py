@@ -1,6 +1,6 @@
 """Collects the responses on one connection as httptools parses them."""
 
-from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
+from httptools import HttpParserCallbackError, HttpParserError, HttpParserUpgrade, HttpResponseParser
 
 HEAD_BYTES = 100 * 1024
 """The maximum size of a response's status line and headers."""
@@ -28,10 +28,13 @@ class ResponseReader:
         self.has_head = self.is_complete = False
         self._head_bytes = 0
 
-    def feed(self, data: memoryview) -> None:
+    def feed(self, data: bytes) -> None:
         """Parses more bytes. Raises `ConnectionError` if they are invalid or follow a complete response."""
         try:
             self._parser.feed_data(data)
+        except HttpParserCallbackError as error:
+            # The parser wraps whatever the methods below raise, even a `KeyboardInterrupt`.
+            raise error.__context__ or ConnectionError("the response isn't valid HTTP") from None
         except (HttpParserError, HttpParserUpgrade) as error:
             raise ConnectionError(f"the response isn't valid HTTP: {error}") from None
         if not self.has_head:

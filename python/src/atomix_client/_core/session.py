@@ -9,8 +9,9 @@ from typing import Any
 from .._errors import AtomixError, Denied, Lost, NotDone
 from .._telemetry import is_measuring
 from .._time import now
+from . import direct
 from .holding import ROUTES, Holding, Slot
-from .loop import spawn
+from .loop import is_io_thread, spawn
 from .losses import LossListener
 from .request import NO_BODY, Poll, Reply, Request
 from .survivals import Survivals
@@ -19,6 +20,8 @@ from .transport import ATTEMPT_TIME, Transport
 
 CLOSING_TIME = 3.0
 """Maximum seconds that a caller waits for a grant to be released, or for a session to close."""
+SESSION_GRANTS = 512
+"""The most grants that the client puts in one session. By default, a server allows twice as many."""
 
 
 class Session:
@@ -38,13 +41,43 @@ class Session:
         """The holding in each slot.
 
         A holding keeps its slot until the cluster confirms the release. Otherwise, the next caller could
-        receive the old grant and its fencing token.
+        receive the old grant and its fencing token. A caller's thread may fill a free slot at any time, and
+        free its own.
         """
         self.listener = LossListener(self, time_limits)
         self._last_use = now()
         self._is_closing = False
         self._inquiry: asyncio.Task[None] | None = None
         spawn(self._keep_alive())
+        self._start_timers()
+
+    def place(self, holding: Holding) -> bool:
+        """Gives `holding` its slot in this session, if possible. Safe to call from any thread."""
+        is_member = holding.slot.kind == "shard-member"
+        if self.is_reserved or len(self.holdings) >= (1 if is_member else SESSION_GRANTS):
+            return False
+        if self.holdings.setdefault(holding.slot, holding) is not holding:
+            return False
+        # Check again, because a member and another grant may have arrived at the same time.
+        if is_member:
+            self.is_reserved = True
+        if self.is_reserved and len(self.holdings) > 1:
+            if is_member:
+                self.is_reserved = False
+            del self.holdings[holding.slot]
+            return False
+        return True
+
+    def held(self) -> list[Holding]:
+        return list(self.holdings.copy().values())
+
+    def _start_timers(self) -> None:
+        """Runs periodically, so that a caller who gets a grant doesn't have to wake the I/O thread."""
+        if not self.is_ended:
+            for holding in self.held():
+                if holding.needs_timer:
+                    holding.watch_clock(self.validity)
+            asyncio.get_running_loop().call_later(min(1, self.validity / 10), self._start_timers)
 
     @property
     def is_suspended(self) -> bool:
@@ -68,6 +101,7 @@ class Session:
         try:
             return await self._transport.send(request, deadline, min(attempt_time, self.validity / 5))
         except AtomixError as error:
+            await direct.move()
             if error.code == "session-ended":
                 self._end("its session expired or was ended by an operator")
             raise
@@ -114,6 +148,16 @@ class Session:
             holding.returning = spawn(self._give_back(holding, report))
         return holding.returning
 
+    async def give_back_directly(self, holding: Holding) -> None:
+        """Like `give_back`, but begins on the caller's thread. Returns when that can do no more."""
+        work = self._give_back(holding, None)
+
+        def adopt() -> None:
+            holding.returning = spawn(work)
+
+        if await direct.begin(work, adopt):
+            self.forget(holding)
+
     async def _give_back(self, holding: Holding, report: Request | None) -> None:
         try:
             if report and holding.slot.kind == "shard":
@@ -139,7 +183,9 @@ class Session:
                 holding.late_loss = "the cluster had already taken it away when it was released"
             raise
         finally:
-            self.forget(holding)
+            # If a signal handler interrupts a direct release, the holding keeps its slot for another try.
+            if is_io_thread():
+                self.forget(holding)
 
     async def _inquire(self) -> None:
         with suppress(AtomixError):
@@ -200,7 +246,7 @@ class Session:
                 try:
                     await self.renew()
                 except Exception as error:
-                    for holding in self.holdings.values():
+                    for holding in self.held():
                         holding.obstacle = str(error)
                     if isinstance(error, Denied) and now() > self.valid_until:
                         self._end(str(error))
@@ -209,8 +255,8 @@ class Session:
     async def renew(self) -> None:
         # Record the current grants first, because the response may not include a grant that is acquired while
         # the renewal is in flight.
-        held = [holding for holding in self.holdings.values() if holding.grant]
-        known = set(self.holdings)
+        held = [holding for holding in self.held() if holding.grant]
+        known = set(self.holdings.copy())
         reply = await self.send(self.request("PUT", "sessions/current"), now() + self.validity / 2)
         self.validity = reply.data["valid_for_ms"] / 1000
         self.valid_until = reply.sent + self.validity
@@ -237,21 +283,22 @@ class Session:
         # An aborted task holds up its group until it is released, even if the task never arrived here.
         lost = {Slot.of(it): it for it in reply.data["lost"]}
         grants |= {slot: it for slot, it in lost.items() if slot.kind == "task" and slot.take}
-        for slot in grants.keys() - known - self.holdings.keys():
+        for slot in grants.keys() - known:
             if slot.kind == "shard":
                 # The member's poll reports this shard too.
                 continue
             # A delayed request acquired this grant after its caller gave up, so release it.
-            stray = self.holdings[slot] = Holding(slot.kind, slot.path)
+            stray = Holding(slot.kind, slot.path)
             stray.slot = slot
             stray.end()
             stray.grant = grants[slot]
-            self.give_back(stray)
+            if self.holdings.setdefault(slot, stray) is stray:
+                self.give_back(stray)
 
     def _end(self, cause: str, reason: str | None = "session_ended") -> None:
         was_open, self.is_ended = not self.is_ended, True
         self.listener.stop()
-        for holding in self.holdings.values():
+        for holding in self.held():
             if holding.grant:
                 holding.lose(cause, reason=reason)
                 if was_open:

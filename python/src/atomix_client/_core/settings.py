@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TypeAlias
 from urllib.parse import urlsplit
 
+from . import direct
 from .loop import log
 
 File: TypeAlias = str | os.PathLike[str]
@@ -97,20 +98,30 @@ class Credentials:
         self._stamps = self._stamp()
         self._identity = self._load()
 
-    def current(self) -> Identity:
+    async def current(self) -> Identity:
         try:
-            if (stamps := self._stamp()) != self._stamps:
-                self._stamps = stamps
-                self._identity = self._load()
+            if self._stamps and (stamps := self._stamp()) != self._stamps:
+                await direct.move()
+                self._reload(stamps)
         except FileNotFoundError:
             log.debug(
                 "a token or certificate file is missing, so the client keeps using the previous credentials"
             )
         except (OSError, ValueError) as error:
+            if isinstance(error, OSError) and direct.is_interruption(error):
+                raise
             log.warning(
                 "can't read the new credentials, so the client keeps using the previous ones: %s", error
             )
         return self._identity
+
+    def _reload(self, stamps: list[tuple[int, int, int]]) -> None:
+        # Set the stamps last, so that no other thread takes the previous identity for the current one.
+        try:
+            if stamps != self._stamps:
+                self._identity = self._load()
+        finally:
+            self._stamps = stamps
 
     def _stamp(self) -> list[tuple[int, int, int]]:
         states = (file.stat() for file in self._files if file)

@@ -5,18 +5,26 @@ renewals need no slot, so no other request can delay them.
 
 An attempt that waits in the cluster, for example for a lock, needs one of the slots for waits. If there is
 none, the attempt is *hurried*: it asks without waiting, and its caller must `rest` before it asks again.
+
+An attempt that begins on its caller's thread has a separate kind of slot. If there is none, it moves to the
+I/O thread.
 """
 
 import asyncio
 import math
 from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Callable
+from weakref import WeakSet
 
 from .._time import now
+from . import direct
+from .loop import is_io_thread
 from .request import Request
 
 CALLS = 32
 """The most attempts in flight for each of reads, writes, hurried attempts and the client's own requests."""
+DIRECT = 16
+"""The most attempts in flight that began on their callers' threads."""
 WAITS = 256
 """The most attempts that wait in the cluster. One kind of wait never has more slots than remain free, so it
 can use half of them, and leaves some for the other kinds."""
@@ -90,15 +98,22 @@ class Slots:
         self._calls: defaultdict[str, _Calls] = defaultdict(_Calls)
         self._waits: defaultdict[tuple[str, ...], _Waits] = defaultdict(_Waits)
         self._waiting_routes: Counter[str] = Counter()
+        self._direct: WeakSet[Request] = WeakSet()
+        """The references are weak, so that an interrupted caller can't leak its slot."""
 
     async def take(self, request: Request, deadline: float) -> Callable[[], None] | None:
         """Prepares an attempt. Returns the function that releases its slot, or `None` at the deadline."""
+        if len(self._direct) >= DIRECT:
+            await direct.move()
         if now() >= deadline:
             return None
         request.is_hurried = False
         request.prepare()
         if request.route.startswith("sessions"):
             return lambda: None
+        if not is_io_thread():
+            self._direct.add(request)
+            return lambda: self._direct.discard(request)
         kind = ("writes" if request.is_write else "reads") if request.is_call else "own"
         if request.wait:
             waits = self._waits_of(request)

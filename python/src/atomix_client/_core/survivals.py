@@ -31,7 +31,8 @@ class Survivals:
     @contextmanager
     def attached(self, request: Request, slot: Slot) -> Iterator[None]:
         """Adds a report to a request for a task. If the block fails, a later request repeats the report."""
-        report = [it for it in self._unreported if slot.kind == "task" and it[0] == slot.path][:PER_REQUEST]
+        unreported = self._unreported if slot.kind == "task" else ()
+        report = [it for it in unreported if it[0] == slot.path][:PER_REQUEST]
         for it in report:
             self._unreported.remove(it)
         if report:

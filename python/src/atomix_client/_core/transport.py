@@ -1,4 +1,7 @@
-"""Sends requests to the cluster, with connection pooling, retries and failover."""
+"""Sends requests to the cluster, with connection pooling, retries and failover.
+
+The first attempt of a call may run on the caller's thread, as `direct.py` describes.
+"""
 
 import asyncio
 import math
@@ -12,11 +15,13 @@ from urllib.parse import urlencode
 
 from .._errors import AtomixError, Closed, NotDone, Unavailable
 from .._time import now
+from . import direct
 from .endpoint import Address, Endpoint
 from .job import STALLED, Job
 from .loop import log, within
 from .numbering import STALE_NUMBER, Writers
 from .outage import Outage
+from .pool import Pool
 from .port_check import PortCheck
 from .rejection import CLIENT_CERTIFICATE, NATIVE_PORT, NO_ROUTE, Rejected, Rejections, check_proxy_rejection
 from .request import Reply, Request
@@ -31,19 +36,17 @@ RETRIES_PER_SECOND = 200
 """The rate at which all of a client's failed calls together try again, as far as their timeouts allow."""
 KEY_TIME = 540.0
 """Maximum seconds for which a write is retried. The cluster keeps its idempotency record a minute longer."""
-IDLE_TIME = 30.0
-"""Seconds after which an unused connection is closed."""
 TARGET_BYTES = 64 * 1024
 """The maximum size of a request's path and query. By default, a server rejects anything longer."""
 WARNING_INTERVAL = 20.0
 """Minimum seconds between two warnings about rejected attempts."""
 
 _HEADERS = [
-    ("User-Agent", "atomix-client"),
-    ("X-Requested-With", "atomix-client"),
+    "User-Agent: atomix-client",
+    "X-Requested-With: atomix-client",
     # Without this header, a proxy is allowed to compress the response.
-    ("Accept-Encoding", "identity"),
-    ("Atomix-Accept", "tagged"),
+    "Accept-Encoding: identity",
+    "Atomix-Accept: tagged",
 ]
 
 
@@ -67,7 +70,7 @@ class Transport:
         self.url = random.choice(settings.urls)
         self.process = _this_process()
         """What operators see about this process. Its requests and its sessions must report the same."""
-        self._headers = [*_HEADERS, ("Atomix-Process", urlencode(self.process))]
+        self._headers = [*_HEADERS, f"Atomix-Process: {urlencode(self.process)}"]
         self.is_closed = False
         self.has_reached_cluster = False
         """Whether the cluster has ever responded, which shows that the client's settings were right."""
@@ -80,17 +83,14 @@ class Transport:
         self._outage = Outage()
         self._ports = PortCheck()
         self._endpoints = {url: Endpoint(url) for url in settings.urls}
-        self._idle: dict[Wire, tuple[str, Identity | None, float]] = {}
-        """The unused connections, oldest first, with their URLs, credentials and expiration times."""
-        self._sweep: asyncio.TimerHandle | None = None
+        self._pool = Pool()
 
     def avoid(self, url: str, address: Address | None) -> str:
         """Steers new attempts away from a server that failed. Returns the URL to try next."""
         if address:
             self._endpoints[url].avoid(address)
         # The idle connections may lead to the same server, even through a load balancer.
-        for wire in [wire for wire, (its_url, _, _) in self._idle.items() if its_url == url]:
-            self._discard(wire)
+        self._pool.discard(url)
         urls = self.settings.urls
         following = urls[(urls.index(url) + 1) % len(urls)]
         if self.url == url:
@@ -130,7 +130,9 @@ class Transport:
         deadline = min(now() + self.settings.timeout + request.wait, request.created + KEY_TIME)
         request.is_call = True
         work = self.send(request, deadline)
-        return Job(work, deadline - now(), lambda: request.failure(Unavailable, STALLED))
+        return Job(
+            work, deadline - now(), lambda: request.failure(Unavailable, STALLED), is_direct=not request.wait
+        )
 
     async def send(self, request: Request, deadline: float, attempt_time: float = ATTEMPT_TIME) -> Reply:
         """Tries the servers one at a time, until one gives a final response or the deadline passes."""
@@ -151,6 +153,9 @@ class Transport:
                 outcome = None if pause else await self._try(url, request, limit)
             finally:
                 release()
+            if isinstance(outcome, Reply) and self._is_answer(url, request, outcome):
+                return outcome
+            await direct.move()
             if outcome is None:
                 causes.setdefault(url, "it responded with status 429, and `Retry-After` hasn't passed")
                 await asyncio.sleep(min(pause, 1, deadline - sent))
@@ -164,8 +169,6 @@ class Transport:
                 self._outage.failed(sent, now(), f"{url}: {causes[url]}")
                 if isinstance(failure, TimeoutError):
                     attempt_time *= 1.5
-            elif self._is_answer(url, request, outcome):
-                return outcome
             else:
                 causes[url], code = outcome.detail, outcome.code
             log.debug("%s %s failed at %s: %s", request.method, request.route, url, causes[url])
@@ -209,6 +212,9 @@ class Transport:
                     return reply
                 request.renumber(self._writers)
         except OSError as error:
+            if direct.is_interruption(error):
+                raise
+            await direct.move()
             failure = await self.explain(request, error, deadline)
         if isinstance(failure, Rejected):
             request.is_in_doubt = was_in_doubt
@@ -245,29 +251,29 @@ class Transport:
         was_in_doubt = request.is_in_doubt
         sent = now()
         wire = await self.begin(url, request, deadline)
-        loop = asyncio.get_running_loop()
-        timer = loop.call_at(deadline, wire.expire)
         try:
-            await wire.read_head()
             content = await wire.read_body()
-        finally:
-            timer.cancel()
-            # Don't reuse a connection after a status of 429 or higher. A load balancer that balances
-            # connections would send the retry to the same server.
-            if wire.status < 429 and not self.is_closed and wire.recycle():
-                self._idle[wire] = (url, request.identity, now() + IDLE_TIME)
-                self._sweep = self._sweep or loop.call_later(IDLE_TIME, self._discard_expired)
-            else:
-                wire.close()
-        self.throttle.note(url, request, wire.status, wire.headers)
-        etag = wire.headers.get(b"etag", b"").decode("latin-1")
-        version = wire.headers.get(b"atomix-read-version", b"")
-        read_version = int(version) if version.isdigit() else None
-        reply = Reply(wire.status, content, etag, sent, read_version, cluster=wire.cluster)
-        if reply.is_ok and content:
-            if b"json" not in wire.headers.get(b"content-type", b""):
-                raise ConnectionError("the response isn't from the Atomix HTTP API")
-            wire.check_tagged()
+            status, headers = wire.status, wire.headers
+            version = headers.get(b"atomix-read-version", b"")
+            read_version = int(version) if version.isdigit() else None
+            etag = headers.get(b"etag", b"").decode("latin-1")
+            reply = Reply(status, content, etag, sent, read_version, cluster=wire.cluster)
+            if reply.is_ok and content:
+                if b"json" not in headers.get(b"content-type", b""):
+                    raise ConnectionError("the response isn't from the Atomix HTTP API")
+                wire.check_tagged()
+        except BaseException:
+            wire.close()
+            raise
+        # Don't reuse a connection after a status of 429 or higher. A load balancer that balances connections
+        # would send the retry to the same server.
+        if status < 429 and wire.recycle():
+            self._pool.add(wire, url, request.identity)
+        else:
+            wire.close()
+        if status >= 429:
+            await direct.move()
+            self.throttle.note(url, request, status, headers)
         if reply.is_ok or (reply.problem and reply.code != "no-route"):
             self.has_reached_cluster = True
         else:
@@ -283,19 +289,24 @@ class Transport:
             too_long = request.failure(NotDone, "the path or key is too long to fit in a URL")
             too_long._is_too_large = True
             raise too_long
-        identity = request.identity = self._identity(request)
-        headers = [("Host", endpoint.authority), *self._headers, *request.headers.items()]
+        # Idempotency keys are scoped to the credentials, so every attempt of a write must use the same ones.
+        if not (request.identity and request.is_write and "Idempotency-Key" in request.headers):
+            request.identity = await self.settings.credentials.current()
+        identity = request.identity
+        lines = [f"{request.method} {target} HTTP/1.1", f"Host: {endpoint.authority}", *self._headers]
+        lines += map(": ".join, request.headers.items())
         if identity.token:
-            headers.append(("Authorization", f"Bearer {identity.token}"))
+            lines.append(f"Authorization: Bearer {identity.token}")
         if request.content:
-            headers.append(("Content-Type", "application/json"))
+            lines.append("Content-Type: application/json")
         if request.content or request.method in ("POST", "PUT", "PATCH"):
-            headers.append(("Content-Length", str(len(request.content or b""))))
-        wire = self._reuse(url, identity) or Wire()
+            lines.append(f"Content-Length: {len(request.content or b'')}")
+        wire = self._pool.take(url, identity) or Wire()
         request.address = wire.address
         was_in_doubt = request.is_in_doubt
         try:
             if not wire.is_open:
+                await direct.move()
                 try:
                     await within(deadline - now(), self._connect(wire, endpoint, request, identity))
                 except TimeoutError:
@@ -308,9 +319,11 @@ class Transport:
             request.is_in_doubt = True
             if now() >= deadline:
                 request.is_in_doubt = was_in_doubt
+                await direct.move()
                 raise TimeoutError("the timeout expired before the request could be sent")
             request.is_repeated |= was_in_doubt
-            wire.send(request.method, target, headers, request.content)
+            wire.deadline = deadline
+            wire.send(lines, request.content)
         except BaseException:
             wire.close()
             raise
@@ -324,38 +337,9 @@ class Transport:
         request.address = wire.address
         await wire.connect(end, endpoint, identity.tls)
 
-    def _identity(self, request: Request) -> Identity:
-        # Idempotency keys are scoped to the credentials, so every attempt of a write must use the same ones.
-        if request.identity and request.is_write and "Idempotency-Key" in request.headers:
-            return request.identity
-        return self.settings.credentials.current()
-
-    def _reuse(self, url: str, identity: Identity) -> Wire | None:
-        for wire, (its_url, its_identity, _) in reversed(self._idle.items()):
-            if (its_url, its_identity) == (url, identity) and wire.is_open:
-                del self._idle[wire]
-                return wire
-        return None
-
-    def _discard(self, wire: Wire) -> None:
-        del self._idle[wire]
-        wire.close()
-
-    def _discard_expired(self) -> None:
-        self._sweep = None
-        for wire, (_, _, expiry) in list(self._idle.items()):
-            if expiry > now():
-                self._sweep = asyncio.get_running_loop().call_at(expiry, self._discard_expired)
-                return
-            self._discard(wire)
-
     def discard_idle(self) -> None:
-        if self._sweep:
-            self._sweep.cancel()
-            self._sweep = None
-        for wire in list(self._idle):
-            self._discard(wire)
+        self._pool.clear()
 
     def close(self) -> None:
         self.is_closed = True
-        self.discard_idle()
+        self._pool.close()

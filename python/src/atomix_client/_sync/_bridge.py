@@ -9,7 +9,7 @@ from typing import TypeVar
 
 from .._core.holding import Holding
 from .._core.job import LEEWAY, Job
-from .._core.native import latch
+from .._core.native import latch, wait_readable
 from .._time import now
 
 T = TypeVar("T")
@@ -19,9 +19,13 @@ _NEEDS_ASYNCIO = "the synchronous client can't run an `async` function: use Asyn
 
 
 def run(job: Job[T]) -> T:
-    """Runs a job on the I/O thread and waits for it. An exception from a signal handler cancels the job."""
-    wait, wake = latch()
+    """Runs a job and returns its result. An exception from a signal handler cancels the job."""
     try:
+        while (arrival := job.advance()) and wait_readable(*arrival):
+            pass
+        if job.is_done:
+            return job.result()
+        wait, wake = latch()
         job.start(wake)
         while (left := job.deadline - now()) > 0:
             # Wake up regularly. If the OS delivers a signal to another thread, Python doesn't run the

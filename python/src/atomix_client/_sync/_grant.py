@@ -136,8 +136,11 @@ class Grant:
 
     def _release(self) -> None:
         if not (self._holding.is_inherited or self._holding.is_ended):
-            self._grants.abandon(self._holding)
-            self._call(self._grants.returned(self._holding))
+            try:
+                self._call(self._grants.release(self._holding))
+            except BaseException:
+                self._grants.abandon(self._holding)
+                raise
 
     def __enter__(self: G) -> G:
         if self._interruption:

@@ -6,10 +6,12 @@
 import asyncio
 import inspect
 import sys
+import time
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from contextlib import suppress
 from typing import Any, TypeVar
 
+from .._core.direct import Arrival
 from .._core.holding import Holding
 from .._core.job import LEEWAY, Job
 from .._core.session import CLOSING_TIME
@@ -21,7 +23,46 @@ S = TypeVar("S", bound="Starting")
 
 
 async def run(job: Job[T]) -> T:
-    """Runs a job on the I/O thread and waits for it. Canceling the caller also cancels the job."""
+    """Runs a job and returns its result. Canceling the caller also cancels the job."""
+    try:
+        while (arrival := job.advance()) and await _wait_readable(arrival):
+            pass
+        return job.result() if job.is_done else await _hand_over(job)
+    except Exception:
+        # A job can fail without waiting, and a loop that repeats the call must not starve the other tasks.
+        await asyncio.sleep(0)
+        raise
+    finally:
+        job.cancel()
+
+
+async def _wait_readable(arrival: Arrival) -> bool:
+    # The timer would never fire if freezegun has replaced the loop's clock.
+    if not inspect.isbuiltin(time.monotonic):
+        return False
+    loop = asyncio.get_running_loop()
+    ready: asyncio.Future[bool] = loop.create_future()
+
+    def wake(is_readable: bool) -> None:
+        if not ready.done():
+            ready.set_result(is_readable)
+
+    try:
+        loop.add_reader(arrival.socket, wake, True)
+    except NotImplementedError:
+        # The default event loop on Windows can't watch a socket.
+        return False
+    try:
+        timer = loop.call_later(arrival.timeout, wake, False)
+        try:
+            return await ready
+        finally:
+            timer.cancel()
+    finally:
+        loop.remove_reader(arrival.socket)
+
+
+async def _hand_over(job: Job[T]) -> T:
     loop = asyncio.get_running_loop()
     alarm: asyncio.Future[None] | None = None
 
@@ -44,16 +85,13 @@ async def run(job: Job[T]) -> T:
             timer.cancel()
         return job.is_done
 
-    try:
-        job.start(wake)
-        while (left := job.deadline - now()) > 0:
-            # Limit each wait, because some event loops don't accept an infinite delay.
-            if await wait(min(left, 3600)):
-                return job.result()
-        await wait(LEEWAY)
-        return job.result()
-    finally:
-        job.cancel()
+    job.start(wake)
+    while (left := job.deadline - now()) > 0:
+        # Limit each wait, because some event loops don't accept an infinite delay.
+        if await wait(min(left, 3600)):
+            return job.result()
+    await wait(LEEWAY)
+    return job.result()
 
 
 async def sleep(seconds: float) -> None:

@@ -135,8 +135,11 @@ class Grant:
 
     async def _release(self) -> None:
         if not (self._holding.is_inherited or self._holding.is_ended):
-            self._grants.abandon(self._holding)
-            await self._call(self._grants.returned(self._holding))
+            try:
+                await self._call(self._grants.release(self._holding))
+            except BaseException:
+                self._grants.abandon(self._holding)
+                raise
 
     async def __aenter__(self: G) -> G:
         if self._interruption:
