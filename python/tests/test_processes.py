@@ -97,6 +97,53 @@ def test_ctrl_c_ends_a_waiter_and_a_holder_without_servers(
     assert holder.wait(WAIT) == -signal.SIGINT
 
 
+@pytest.mark.parametrize("start", ["sync"], indirect=True)
+@pytest.mark.parametrize("kind", ["KeyboardInterrupt", "TimeoutError"])
+def test_an_exception_at_any_point_of_a_call_reaches_its_caller_and_breaks_nothing(
+    start: Start, kind: str
+) -> None:
+    """A profiler stands in for a signal handler, which runs as a function starts or a C function returns."""
+    program = start(f"""
+        import inspect, itertools
+        RESUMABLE = inspect.CO_COROUTINE | inspect.CO_GENERATOR
+        table, lock = atomix.map(PATH + "/map", str), atomix.lock(PATH)
+        table.put("a", "a"), table.put("b", "b"), lock.acquire().release()
+
+        def interrupt(call, step):
+            points = set()
+            def profile(frame, event, _):
+                is_start = event == "call" and not frame.f_code.co_flags & RESUMABLE
+                if (is_start or event == "c_return") and "/_core/" in frame.f_code.co_filename:
+                    points.add((frame.f_code, frame.f_lasti))
+                    if len(points) > step:
+                        raise {kind}
+            try:
+                sys.setprofile(profile)
+                call()
+            except {kind}:
+                return True
+            finally:
+                sys.setprofile(None)
+            assert len(points) <= step, "the exception was swallowed"
+
+        for step in itertools.count():
+            guards = []
+            is_cut_short = [
+                interrupt(lambda: table.put("a", "a"), step),
+                interrupt(lambda: guards.append(lock.acquire(timeout={WAIT})), step),
+            ]
+            assert table.get("b") == "b"
+            guard = guards[0] if guards else lock.acquire(timeout={WAIT})
+            is_cut_short.append(interrupt(guard.release, step))
+            guard.release()
+            if not any(is_cut_short):
+                break
+        lock.acquire(timeout={WAIT})
+        print(step > 100)
+    """)
+    assert read_line(program) == "True"
+
+
 def test_the_end_of_a_program_releases(start: Start, atomix: Client, path: str) -> None:
     assert start("    await atomix.lock(PATH).acquire()").wait(WAIT) == 0
     atomix.lock(path).acquire(timeout=WAIT)

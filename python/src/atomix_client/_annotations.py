@@ -1,8 +1,8 @@
 """Interprets the type annotations that a handle is given."""
 
 import dataclasses
-from collections.abc import Iterator
-from functools import cache
+from collections.abc import Callable, Iterator
+from functools import cache, lru_cache
 from types import NoneType, UnionType
 from typing import Annotated, Any, ClassVar, Final, TypeVar, Union, get_args, get_origin, get_type_hints
 
@@ -17,6 +17,19 @@ def is_union(kind: Any) -> bool:
 def is_typed_dict(kind: Any) -> bool:
     # `typing.is_typeddict` doesn't recognize the class from `typing_extensions`.
     return isinstance(kind, type) and hasattr(kind, "__required_keys__")
+
+
+def _is_ordinary_dataclass(kind: type) -> bool:
+    """Returns whether a class is a dataclass and nothing else that has its own JSON form."""
+    is_special = issubclass(kind, str | int | float | bytes | bytearray) or any(
+        hasattr(kind, name) for name in ("model_dump", "model_validate_json", "__getattr__")
+    )
+    return type(kind) is type and dataclasses.is_dataclass(kind) and not is_special
+
+
+# These caches are bounded, because an application can make new classes all the time.
+is_ordinary_dataclass: Callable[[type], bool] = lru_cache(1024)(_is_ordinary_dataclass)
+dataclass_fields: Callable[[type], tuple[dataclasses.Field[Any], ...]] = lru_cache(1024)(dataclasses.fields)
 
 
 @cache

@@ -21,16 +21,26 @@ from ._codec import Codec, V, allows_none, decoded, is_untyped
 from ._decoding import typed_dicts
 from ._encoding import name_of, plain
 from ._errors import NotDone
+from ._round_trip import SCALARS
 from ._tagged import exact, fields_of, tag, untag, with_keys_of
 
 _Path = tuple[str | int, ...]
 _PROBE = [{"\0probe": ["\0"]}]
 """Data that no field's type can read without failing or producing a different value."""
+_sorted_json = json.JSONEncoder(sort_keys=True, allow_nan=False).encode
 
 
 def _text(data: Any) -> str:
     """Returns a text for comparisons, in which `1`, `1.0` and `True` differ but field order doesn't count."""
-    return json.dumps(tag(data), sort_keys=True)
+    if type(data) is int:
+        return str(data)
+    # Most data needs no tags, and looking for them costs more than the encoding.
+    try:
+        if '"$' not in (text := _sorted_json(data)):
+            return text
+    except (TypeError, ValueError):
+        pass
+    return _sorted_json(tag(data))
 
 
 def _member(owner: Any, data: Any) -> Any:
@@ -64,7 +74,8 @@ class _Node:
         self.kind = classes[id(copy)][1] if id(copy) in classes else type(copy)
         self.fields: dict[str, _Node] = {}
         self.items: list[_Node] = []
-        self.assigned = {name: getattr(source, name, None) for name in _assigned_fields(type(source))}
+        names = () if type(source) in SCALARS else _assigned_fields(type(source))
+        self.assigned = {name: getattr(source, name, None) for name in names}
         if isinstance(data, dict):
             sources, copies = _member(source, data), _member(copy, data)
             self.fields = {
@@ -90,9 +101,14 @@ class _Place(NamedTuple):
 
 
 class Original(Generic[V]):
-    """A value that was read in order to be changed and written back. `stored` is its tagged JSON."""
+    """A value that was read in order to be changed and written back.
 
-    def __init__(self, codec: Codec[V], stored: Any, path: str, key: str | None = None) -> None:
+    `stored` is its tagged JSON. A caller can save time by saying that `untag` loses none of its types.
+    """
+
+    def __init__(
+        self, codec: Codec[V], stored: Any, path: str, key: str | None = None, *, is_lossless: bool = False
+    ) -> None:
         self._codec = codec
         self._stored = stored
         self._classes: dict[int, tuple[Any, type]] = {}
@@ -106,13 +122,22 @@ class Original(Generic[V]):
         """The names of the ignored fields that the new value has received."""
         self.earlier: Original[Any] | None = None
         """The previous read of the same entry, whose objects the application may write back instead."""
-        self.value = self._decode(untag(stored), path, key)
+        data = untag(stored)
+        self.value = self._decode(data, path, key)
+        # Unlike a custom codec, a built-in one leaves `data` alone, and encodes with `plain`.
+        is_simple = is_lossless and codec._kind is not None
+        if is_simple and is_untyped(codec):
+            return
         # Encode the value now, because the application may modify it in place. If the value can't be written
         # as it is, we can't tell which parts the application changes.
         with suppress(Exception):
-            known = plain(codec.encode(self.value))
             has_assigned = any(map(_assigned_fields, reachable(codec._kind, [])))
-            if has_assigned or _text(known) != _text(exact(stored)):
+            stored_text = _text(data if is_simple else exact(stored))
+            # If nothing was lost, we don't need `encode` to check that the value can be read back.
+            if is_simple and not has_assigned and _text(plain(self.value)) == stored_text:
+                return
+            known = plain(codec.encode(self.value))
+            if has_assigned or _text(known) != stored_text:
                 self._known = _Node(known, self.value, self.value, self._classes)
                 for place in _places(_Place(stored, self._known, ())):
                     if place.known.source is not None:

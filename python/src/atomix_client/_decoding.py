@@ -12,11 +12,20 @@ from enum import Enum
 from functools import cache
 from inspect import signature
 from pathlib import Path
-from types import NoneType
+from types import GenericAlias, NoneType
 from typing import Any, Literal, TypeVar, get_args, get_origin
 from uuid import UUID
 
-from ._annotations import bound, choices, hints, is_typed_dict, is_union, meaning, required_keys
+from ._annotations import (
+    bound,
+    choices,
+    hints,
+    is_ordinary_dataclass,
+    is_typed_dict,
+    is_union,
+    meaning,
+    required_keys,
+)
 from ._encoding import plain
 from ._misfit import Misfit, misfit_of
 from ._round_trip import SCALARS
@@ -32,6 +41,11 @@ def typed(kind: Any, data: Any) -> Any:
     if kind is type(data) and kind in SCALARS:
         return data
     try:
+        # A large value consists mostly of these types, so they skip the slower checks in `_converted`.
+        if type(kind) is type and is_ordinary_dataclass(kind):
+            return _dataclass(kind, (), data)
+        if type(kind) is GenericAlias and kind.__origin__ is list:
+            return _items(kind.__args__, data)
         return _converted(meaning(kind), data)
     except (TypeError, ValueError, ArithmeticError) as error:
         misfit = misfit_of(error, meaning(kind), data)
@@ -47,6 +61,8 @@ def _part(step: str, kind: Any, data: Any) -> Any:
 
 
 def _expect(kind: type, data: Any) -> Any:
+    if kind is type(data):
+        return data
     if kind is list and isinstance(data, bytes):
         return list(data)
     if not isinstance(data, kind) or (isinstance(data, bool) and kind is int):
@@ -152,17 +168,28 @@ def _key(kind: Any, name: str) -> Any:
 def _fields(origin: Any, arguments: tuple[Any, ...], data: Any, required: frozenset[str]) -> dict[str, Any]:
     """Converts the fields that a class has. Ignores others, so that a newer release can add some."""
 
-    def convert(name: str, kind: Any) -> Any:
+    if not _expect(dict, data).keys() >= required:
+        raise Misfit(f"{origin.__name__} is missing the required fields {sorted(required - data.keys())}")
+    fields = {}
+    for name, kind in hints(origin).items():
+        if name not in data:
+            continue
+        item = data[name]
         if arguments and (exact := bound(kind, origin, arguments)) is not kind:
             # Versions up to 0.1.4 accepted any value for a type variable. To keep such data readable, fall
             # back to the unbound type if the value doesn't fit.
             with suppress(Misfit):
-                return typed(exact, data[name])
-        return _part(f".{name}", kind, data[name])
+                fields[name] = typed(exact, item)
+                continue
+        fields[name] = item if kind is type(item) and kind in SCALARS else _part(f".{name}", kind, item)
+    return fields
 
-    if missing := required - _expect(dict, data).keys():
-        raise Misfit(f"{origin.__name__} is missing the required fields {sorted(missing)}")
-    return {name: convert(name, kind) for name, kind in hints(origin).items() if name in data}
+
+def _items(arguments: tuple[Any, ...], data: Any) -> list[Any]:
+    kind = arguments[0] if arguments else Any
+    return [
+        it if kind is type(it) and kind in SCALARS else _part("[]", kind, it) for it in _expect(list, data)
+    ]
 
 
 @cache
@@ -176,6 +203,8 @@ def _constructor(kind: Any) -> tuple[frozenset[str], tuple[str, ...]]:
 def _dataclass(origin: Any, arguments: tuple[Any, ...], data: Any) -> Any:
     required, others = _constructor(origin)
     fields = _fields(origin, arguments, data, required)
+    if not others:
+        return origin(**fields)
     assigned = {name: fields.pop(name) for name in others if name in fields}
     value = origin(**fields)
     for name, item in assigned.items():
@@ -203,6 +232,6 @@ def _container(origin: Any, arguments: tuple[Any, ...], data: Any) -> Any:
             raise Misfit(f"expected {len(arguments)} items, found {len(items)}")
         return tuple(_part("[]", *pair) for pair in zip(arguments, items, strict=True))
     if origin in (list, tuple, set, frozenset, Sequence):
-        items = [_part("[]", arguments[0] if arguments else Any, item) for item in _expect(list, data)]
+        items = _items(arguments, data)
         return items if origin is Sequence else origin(items)
     raise Misfit(f"{origin!r} can't be read from JSON: pass a Codec to the handle")

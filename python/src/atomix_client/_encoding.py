@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 from uuid import UUID
 
+from ._annotations import dataclass_fields, is_ordinary_dataclass
 from ._masking import has_masked_secret
 from ._round_trip import SCALARS
 from ._tagged import dumps
@@ -24,6 +25,13 @@ def plain(value: Any, owners: tuple[Any, ...] | None = None) -> Any:
     """
     if type(value) in SCALARS:
         return value
+    # A large value consists mostly of these types, so they skip the slower checks below.
+    if type(value) is list:
+        return [item if type(item) in SCALARS else plain(item, owners) for item in value]
+    if type(value) is dict:
+        return _mapping(value, owners)
+    if is_ordinary_dataclass(type(value)):
+        return _dataclass(value, owners)
     if isinstance(value, Enum):
         return plain(value.value)
     if isinstance(value, str | int | float):
@@ -41,12 +49,7 @@ def plain(value: Any, owners: tuple[Any, ...] | None = None) -> Any:
     if dataclasses.is_dataclass(value):
         return _dataclass(value, owners)
     if isinstance(value, Mapping):
-        fields = {name_of(key): plain(item, owners) for key, item in value.items()}
-        if len(fields) < len(value):
-            raise TypeError(
-                "two dictionary keys would become the same text in JSON, like 1 and '1': use keys of one type"
-            )
-        return fields
+        return _mapping(value, owners)
     if isinstance(value, Sequence):
         return [plain(item, owners) for item in value]
     if isinstance(value, set | frozenset):
@@ -58,6 +61,18 @@ def plain(value: Any, owners: tuple[Any, ...] | None = None) -> Any:
     if isinstance(value, UUID | Decimal | Path):
         return str(value)
     raise TypeError(f"{type(value).__name__} can't be converted to JSON: pass a Codec to the handle")
+
+
+def _mapping(value: Mapping[Any, Any], owners: tuple[Any, ...] | None) -> dict[str, Any]:
+    fields = {
+        key if type(key) is str else name_of(key): item if type(item) in SCALARS else plain(item, owners)
+        for key, item in value.items()
+    }
+    if len(fields) < len(value):
+        raise TypeError(
+            "two dictionary keys would become the same text in JSON, like 1 and '1': use keys of one type"
+        )
+    return fields
 
 
 def name_of(key: Any) -> str:
@@ -98,9 +113,10 @@ def _dataclass(value: Any, owners: tuple[Any, ...] | None) -> dict[str, Any]:
             raise TypeError(f"{type(value).__name__} can't be converted to JSON, because it contains itself")
         owners = (*owners, value)
     fields = {}
-    for field in dataclasses.fields(value):
+    for field in dataclass_fields(value if isinstance(value, type) else type(value)):
         if field.init:
-            fields[field.name] = plain(getattr(value, field.name), owners)
+            item = getattr(value, field.name)
+            fields[field.name] = item if type(item) in SCALARS else plain(item, owners)
         elif owners and field.compare:
             # Such a field often holds something that can't be stored, like a lock or a reference to a parent.
             with suppress(AttributeError, TypeError):

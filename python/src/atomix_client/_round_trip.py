@@ -12,6 +12,8 @@ from enum import Enum
 from types import NoneType
 from typing import Any
 
+from ._annotations import dataclass_fields, is_ordinary_dataclass
+
 SCALARS = frozenset({str, int, float, bool, NoneType})
 
 _Parts = Iterable[tuple[Any, Any]]
@@ -38,12 +40,20 @@ def first_change(
             parts = plain_parts(sent, got)
         if parts is None:
             return pair
-        pending += [part for part in parts if part[0] is not part[1]]
+        for part in parts:
+            if part[0] is not part[1]:
+                pending.append(part)
     return None
 
 
 def _parts(sent: Any, got: Any) -> _Parts | None:
     """Returns the nested pairs that remain to be compared, or `None` if the two values already differ."""
+    # A large value consists mostly of these types, so they skip the slower checks below.
+    if (kind := type(sent)) is type(got):
+        if kind is list:
+            return zip(sent, got, strict=True) if len(sent) == len(got) else None
+        if is_ordinary_dataclass(kind):
+            return _attributes(sent, got, [it.name for it in dataclass_fields(kind) if it.init or it.compare])
     if type(got) in SCALARS or isinstance(sent, str | bytes | bytearray | Enum):
         return () if _is_equal(sent, got) else None
     if dataclasses.is_dataclass(sent):

@@ -6,11 +6,17 @@ A *tag* is an object whose only key starts with `$`, such as `{"$bytes": "/wA="}
 
 import json
 import math
+import re
 from base64 import b64decode, b64encode
 from dataclasses import dataclass
 from functools import partial
+from types import NoneType
 from typing import Any
 
+_LEAVES = frozenset({str, int, bool, NoneType})
+"""The types that never need a tag."""
+_FOREIGN_TAG = re.compile(rb'"\$(f32|some|map)"')
+"""The tags of the types that Python may lack."""
 _USER_FIELDS = frozenset({"key", "value", "old", "data", "read", "then"})
 """The fields of a response that can contain tags."""
 
@@ -20,6 +26,14 @@ class Verbatim:
     """Tagged JSON to write back unchanged, for a type that Python lacks, such as a 32-bit float."""
 
     tagged: Any
+
+
+@dataclass(frozen=True)
+class Serialized:
+    """A request's whole body, as `serialize` has returned it."""
+
+    content: bytes
+    is_tagged: bool
 
 
 _encoder = partial(json.JSONEncoder, separators=(",", ":"), ensure_ascii=False, allow_nan=False)
@@ -35,6 +49,8 @@ def dumps(data: Any) -> str:
 
 def serialize(data: Any) -> tuple[bytes, bool]:
     """Returns a request's body, and whether it needs tags."""
+    if isinstance(data, Serialized):
+        return data.content, data.is_tagged
     try:
         text, is_tagged = _dumps(data), False
     except (TypeError, ValueError):
@@ -50,6 +66,8 @@ def serialize(data: Any) -> tuple[bytes, bool]:
 
 def tag(data: Any) -> Any:
     """Converts data to tagged JSON."""
+    if type(data) in _LEAVES:
+        return data
     if isinstance(data, dict):
         fields = {name: tag(item) for name, item in data.items()}
         return {"$map": [list(pair) for pair in fields.items()]} if _tag_name(data) else fields
@@ -65,11 +83,11 @@ def tag(data: Any) -> Any:
 def untag(tagged: Any) -> Any:
     """Converts tagged JSON to data, which shares no dictionary or list with it."""
     if isinstance(tagged, list):
-        return [untag(item) for item in tagged]
+        return [item if type(item) in _LEAVES else untag(item) for item in tagged]
     if not isinstance(tagged, dict):
         return tagged
-    if (fields := fields_of(tagged)) is not None:
-        return {name: untag(item) for name, item in fields.items()}
+    if (fields := tagged if len(tagged) > 1 else fields_of(tagged)) is not None:
+        return {name: item if type(item) in _LEAVES else untag(item) for name, item in fields.items()}
     [(name, content)] = tagged.items()
     if name == "$bytes":
         return b64decode(content)
@@ -95,6 +113,8 @@ def untag_response(body: Any) -> Any:
 
 def exact(tagged: Any) -> Any:
     """Converts tagged JSON to a form that `serialize` writes without changing any type."""
+    if not isinstance(tagged, list | dict):
+        return tagged
     if isinstance(tagged, list):
         return [exact(item) for item in tagged]
     if (fields := fields_of(tagged)) is not None:
@@ -102,11 +122,16 @@ def exact(tagged: Any) -> Any:
     return Verbatim(tagged) if _tag_name(tagged) in ("$f32", "$some") else untag(tagged)
 
 
+def is_lossless(content: bytes) -> bool:
+    """Returns `True` only if `untag` and `exact` give the same result for the text of some tagged JSON."""
+    return not _FOREIGN_TAG.search(content)
+
+
 def fields_of(tagged: Any) -> dict[str, Any] | None:
     """Returns the entries of a tagged object or map, or `None` for anything else. The values stay tagged."""
-    if _tag_name(tagged) == "$map":
+    if (name := _tag_name(tagged)) == "$map":
         return {_key_name(key): item for key, item in tagged["$map"]}
-    return tagged if isinstance(tagged, dict) and not _tag_name(tagged) else None
+    return tagged if isinstance(tagged, dict) and not name else None
 
 
 def with_keys_of(tagged: Any, fields: dict[str, Any]) -> Any:

@@ -137,6 +137,8 @@ async def test_tls_certificates_and_tokens(
         cluster.http, ca=ca, cert=tmp_path / "operator.pem", key=tmp_path / "operator.key"
     ) as operator:
         assert await operator.number("/shop/n").add() == 1
+        await operator.value("/shop/large").set(large := "v" * 900_000)
+        assert await operator.value("/shop/large").get() == large
     token = tmp_path / "token"
     token.write_text("atx_wrong")
     async with Client(cluster.http, ca=ca, token_file=token) as shop:

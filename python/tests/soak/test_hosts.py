@@ -113,6 +113,8 @@ def test_gevent_may_patch_at_any_time(prelude: str) -> None:
         calls = [gevent.spawn(atomix.number(PATH).add) for _ in range(200)]
         assert sorted(call.get() for call in calls) == list(range(1, 201))
         assert asyncio._get_running_loop() is None
+        bystander = gevent.spawn(int)
+        assert atomix.number(PATH).get() == 200 and bystander.ready()
 
         lock = atomix.lock(PATH + "/lock")
         with lock:

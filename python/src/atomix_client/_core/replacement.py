@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import Any
 
 from .._errors import AtomixError
-from .._tagged import Verbatim
+from .._tagged import Serialized
 from .guarding import GrantScope
 from .link import Link
 from .protection import Protection
@@ -48,7 +48,7 @@ class Replacement:
 
         `check` runs before each attempt, and raises an error to prevent it.
         """
-        data = Verbatim(new.json) if new.is_tagged else new.json
+        data = Serialized(new.content, new.is_tagged)
         headers = self._fence | unchanged(old.version if old.is_ok else None)
         keeps_ttl = old.is_ok and self._ttl_ms is None
         query = {**self._query, "ttl_ms": self._ttl_ms, "keep_ttl": keeps_ttl or None}

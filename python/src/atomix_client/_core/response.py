@@ -2,6 +2,8 @@
 
 from httptools import HttpParserCallbackError, HttpParserError, HttpParserUpgrade, HttpResponseParser
 
+from .loop import is_io_thread
+
 HEAD_BYTES = 100 * 1024
 """The maximum size of a response's status line and headers."""
 
@@ -32,10 +34,10 @@ class ResponseReader:
         """Parses more bytes. Raises `ConnectionError` if they are invalid or follow a complete response."""
         try:
             self._parser.feed_data(data)
-        except HttpParserCallbackError as error:
-            # The parser wraps whatever the methods below raise, even a `KeyboardInterrupt`.
-            raise error.__context__ or ConnectionError("the response isn't valid HTTP") from None
         except (HttpParserError, HttpParserUpgrade) as error:
+            # The parser wraps whatever the methods below raise, even a `KeyboardInterrupt`.
+            if isinstance(error, HttpParserCallbackError) and error.__context__ and not is_io_thread():
+                raise error.__context__ from None
             raise ConnectionError(f"the response isn't valid HTTP: {error}") from None
         if not self.has_head:
             self._head_bytes += len(data)

@@ -50,7 +50,9 @@ class Scope:
 
 def _tidy() -> tuple[Scope, ...]:
     """Removes the scopes that no longer apply to the caller, and returns the others, outermost first."""
-    scopes, pid = _scopes.get(), os.getpid()
+    if not (scopes := _scopes.get()):
+        return scopes
+    pid = os.getpid()
     latest: dict[object, Scope] = {}
     kept = []
     for scope in reversed(scopes):

@@ -208,7 +208,7 @@ class Transport:
             while True:
                 request.take_number(self._writers)
                 reply = await self._attempt(url, request, deadline)
-                if reply.code != STALE_NUMBER or request.is_in_doubt:
+                if reply.is_ok or reply.code != STALE_NUMBER or request.is_in_doubt:
                     return reply
                 request.renumber(self._writers)
         except OSError as error:
@@ -232,8 +232,10 @@ class Transport:
             self._outage.failed(reply.sent, now(), f"{url}: {reply.detail}")
         else:
             self._outage.served(now())
+        if reply.is_ok:
+            return True
         is_accepted = reply.code in request.accept or reply.reason in request.accept
-        if reply.is_ok or (is_accepted and not (request.is_write and reply.leaves_doubt)):
+        if is_accepted and not (request.is_write and reply.leaves_doubt):
             return True
         if not reply.is_transient:
             raise request.refusal(reply)

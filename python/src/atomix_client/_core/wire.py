@@ -5,6 +5,7 @@ import math
 import os
 import socket
 import ssl
+import sys
 from contextlib import suppress
 
 from .._time import now
@@ -153,7 +154,8 @@ class Wire:
         if self._error:
             raise self._error
         assert self._socket
-        if is_io_thread() or self._unsent:
+        # While another exception is being handled, the parser would lose one from a signal handler.
+        if is_io_thread() or self._unsent or sys.exc_info()[1]:
             await direct.move()
             await self._watch(self._socket.fileno())
             if self._error:

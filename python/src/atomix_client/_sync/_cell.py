@@ -16,7 +16,7 @@ from .._core.updates import Turn
 from .._errors import Conflict, Unknown
 from .._measuring import TimedCall
 from .._records import Versioned
-from .._tagged import serialize, tag
+from .._tagged import is_lossless, serialize, tag
 from .._time import Duration, limit, now
 from . import _bridge
 from ._grant import Fenceable
@@ -114,8 +114,10 @@ class Cell(Generic[V]):
         """Calls the application's function. Returns its result, and the encoding to store, if any."""
         original = None
         if old.is_ok:
-            stored = old.json if old.is_tagged else tag(old.json)
-            original = Original(self.codec, stored, self.handle.path, self.key)
+            stored = old.json if old.is_tagged or b'"$' not in old.content else tag(old.json)
+            original = Original(
+                self.codec, stored, self.handle.path, self.key, is_lossless=is_lossless(old.content)
+            )
         value, is_write = apply_change(self.codec, original, change)
         if not is_write:
             return value, None

@@ -25,13 +25,15 @@ S = TypeVar("S", bound="Starting")
 async def run(job: Job[T]) -> T:
     """Runs a job and returns its result. Canceling the caller also cancels the job."""
     try:
-        while (arrival := job.advance()) and await _wait_readable(arrival):
-            pass
+        try:
+            arrival = job.advance()
+        except Exception:
+            # The job has failed without waiting, and a loop that repeats it must not starve the other tasks.
+            await asyncio.sleep(0)
+            raise
+        while arrival and await _wait_readable(arrival):
+            arrival = job.advance()
         return job.result() if job.is_done else await _hand_over(job)
-    except Exception:
-        # A job can fail without waiting, and a loop that repeats the call must not starve the other tasks.
-        await asyncio.sleep(0)
-        raise
     finally:
         job.cancel()
 
