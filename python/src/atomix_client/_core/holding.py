@@ -181,9 +181,10 @@ class Holding:
     def end_directly(self, caller: object) -> bool:
         """Like `end`, but returns whether `caller` has become the `releaser` of a grant that was intact."""
         with self._lock:
-            if not (self.loss() or self.is_ended):
-                self.releaser = caller
+            was_ended = self.is_ended
             self.end()
+            if not (was_ended or self.loss()):
+                self.releaser = caller
             return self.releaser is caller
 
     def watch_clock(self, validity: float) -> None:
