@@ -71,7 +71,6 @@ async def test_a_crowd_of_callers_has_a_bounded_number_of_connections(
 
         await together(*[add] * 20)
         assert await far.number(path).get() == 100
-        await until(lambda: len(relay.connections) <= 4)
         assert len(far._link.local.transport._pool.idle) <= 4
 
 

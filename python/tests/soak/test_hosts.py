@@ -216,6 +216,7 @@ def test_faults(atomix, atomix_faults):
     guard, news = atomix.lock("/lock").acquire(), atomix.topic("/news").subscribe()
     atomix_faults.expire_sessions()
     assert not guard.is_valid and atomix_faults.other.lock("/lock").try_acquire()
+    guard.release()
     with atomix_faults.outage(), pytest.raises(Unavailable):
         atomix.lock("/free").try_acquire()
     atomix_faults.break_streams()

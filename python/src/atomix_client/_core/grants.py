@@ -5,6 +5,7 @@ uses a second session, and the cluster provides mutual exclusion between threads
 processes. Only one caller at a time waits in the cluster for each lock. The others queue locally behind it.
 
 If nobody else in the client has or wants a lock, its caller skips that queue, and asks on its own thread.
+Such a caller waits in the cluster in addition to the first one in the queue.
 """
 
 import asyncio
