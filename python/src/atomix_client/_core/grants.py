@@ -189,7 +189,9 @@ class Grants:
         )
 
     def _place_directly(self, holding: Holding) -> bool:
-        """Reserves the holding's slot from any thread, if no open session is using that slot."""
+        """Reserves the holding's slot from any thread, if no other caller is using or awaiting it."""
+        if (holding.slot, False) in self._gates:
+            return False
         sessions = self.open_sessions()
         if self._is_closed or holding.is_ended or any(holding.slot in it.holdings for it in sessions):
             return False
