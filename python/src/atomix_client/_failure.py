@@ -1,5 +1,6 @@
 """Formats a handler's exception as the error text that is stored with its task."""
 
+from collections.abc import Iterator, Sequence
 from pathlib import PurePath
 from traceback import walk_tb
 
@@ -11,23 +12,58 @@ _TRACE_BYTES = 500
 _LINE_BYTES = 160
 _MAX_CALLS = 50
 _CAUSE_DEPTH = 20
+_ERROR_BYTES = 1024
+"""The size up to which the queue keeps all of an error."""
 
 
 def describe(error: Exception | str) -> str:
-    """Returns the message, followed by the calls that led to the exception, innermost first."""
+    """Returns the message, the errors in an exception group, and then the calls, innermost first."""
     if isinstance(error, str | Retry | Dead):
         return _encodable(str(error)[:_MESSAGE_CHARACTERS])
     calls = _calls(error)
     del calls[_MAX_CALLS:-1]
     ending = []
-    if (cause := _root_cause(error)) is not error and (origin := _calls(cause)):
+    cause = _root_cause(error)
+    if cause is not error and not _members(error) and (origin := _calls(cause)):
         ending = [_line(f"caused by {type(cause).__name__} {origin[0].strip()}")]
     # Shorten the trace from the middle. The innermost call raised the exception and the outermost is the
     # handler, so those matter most.
     while len("\n".join(calls + ending).encode()) >= _TRACE_BYTES:
         calls[max(1, len(calls) - 3) : -1] = ["  ..."]
-    message = f"{type(error).__name__}: {error}"[:_MESSAGE_CHARACTERS]
-    return "\n".join([_encodable(message), *calls, *ending])
+    message = _encodable(f"{type(error).__name__}: {error}"[:_MESSAGE_CHARACTERS])
+    space = _ERROR_BYTES - len("\n".join([message, *calls]).encode())
+    return "\n".join([message, *_inner_errors(error, space), *calls, *ending])
+
+
+def _members(error: BaseException) -> Sequence[BaseException]:
+    """Returns the exceptions in a group. Checking the name also recognizes the backport for Python 3.10."""
+    is_group = any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__)
+    return getattr(error, "exceptions", ()) if is_group else ()
+
+
+def _leaves(group: BaseException) -> Iterator[BaseException]:
+    pending = [*reversed(_members(group))]
+    while pending:
+        error = pending.pop()
+        if members := _members(error):
+            pending += reversed(members)
+        else:
+            yield error
+
+
+def _inner_errors(group: BaseException, space: int) -> list[str]:
+    """Describes the first error in a group, and as many of the others as fit in `space` bytes."""
+    leaves = list(_leaves(group))
+    lines: list[str] = []
+    space -= len(f"\n- and {len(leaves)} more")
+    for index, error in enumerate(leaves):
+        headline = str(error).strip().partition("\n")[0]
+        own = [_line(f"- {type(error).__name__}: {headline}"), *(f"  {call}" for call in _calls(error)[:1])]
+        space -= sum(len(line.encode()) + 1 for line in own)
+        if space < 0 and lines:
+            return [*lines, f"- and {len(leaves) - index} more"]
+        lines += own
+    return lines
 
 
 def _calls(error: BaseException) -> list[str]:
@@ -44,8 +80,8 @@ def _root_cause(error: BaseException) -> BaseException:
     # The depth is limited because causes can form a cycle.
     for _ in range(_CAUSE_DEPTH):
         cause = error.__cause__ or (None if error.__suppress_context__ else error.__context__)
-        if any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__):
-            cause = getattr(error, "exceptions", [cause])[0]
+        if members := _members(error):
+            cause = members[0]
         if cause is None:
             break
         error = cause

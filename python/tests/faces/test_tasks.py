@@ -1,3 +1,4 @@
+import builtins
 import sys
 import time
 from asyncio import CancelledError
@@ -94,6 +95,34 @@ async def test_a_failure_says_where_it_was_raised(atomix: Client, path: str) -> 
     assert plain[:2] == ["KeyError: 'plain'", f"  {place}"] and plain[-1].startswith("  at handle (")
     assert long[0].startswith("KeyError: '\u20ac") and long[-len(plain) + 1 :] == plain[1:]
     assert wrapped[0] == "ValueError: bad order" and wrapped[2:] == [f"caused by KeyError {place}"]
+
+
+async def test_a_failure_lists_the_errors_in_an_exception_group(atomix: Client, path: str) -> None:
+    if sys.version_info < (3, 11):
+        pytest.skip("exception groups need Python 3.11")
+
+    def failed(number: int) -> Exception:
+        try:
+            raise ValueError(f"order {number}\nhas no address")
+        except ValueError as error:
+            return error
+
+    async def handle(attempt: Attempt[int]) -> None:
+        worker.stop()
+        orders = builtins.ExceptionGroup("orders", [failed(number) for number in range(attempt.data)])
+        raise builtins.ExceptionGroup("the batch failed", [KeyError("to"), orders])
+
+    jobs = atomix.task_queue(path, int)
+    await jobs.configure(QueueSettings(attempts=1))
+    for orders in (1, 100):
+        await jobs.submit(orders)
+        worker = jobs.worker(handle)
+        await worker.run()
+    few, many = [str(task.error).splitlines() async for task in jobs.list("dead")]
+    assert few[0].startswith("ExceptionGroup: the batch failed")
+    assert few[1:3] == ["- KeyError: 'to'", "- ValueError: order 0"] and few[3].startswith("    at failed (")
+    listed = sum(line.startswith("- ValueError: order ") for line in many)
+    assert listed > 5 and many[-2:] == [f"- and {100 - listed} more", few[-1]]
 
 
 @pytest.mark.parametrize("patience", [None, 0.1])
