@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use atomix::queue::{Failure, Schedule};
 use atomix::resource::encoding::Any;
-use atomix::{Atomix, DistributedTaskQueue};
+use atomix::{Atomix, DistributedTaskQueue, Right};
 use atomix_http::Gateway;
 use serde_json::json;
 use tokio::time::Instant;
@@ -130,4 +130,42 @@ async fn a_schedule_has_its_next_run() {
         let next = schedule.next_after(SystemTime::now()).unwrap().duration_since(UNIX_EPOCH).unwrap();
         assert_eq!(listed["schedules"][place]["next_tick_ms"], json!(next.as_millis()), "{listed}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_whose_condition_fails_does_not_bring_a_deleted_resource_back() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    for (path, uri, condition, tag) in [
+        ("/n", "/v1/numbers/value/n", "?if_equals=7", None),
+        ("/v", "/v1/values/value/v", "", Some("\"1\"")),
+        ("/m", "/v1/maps/entry/m?key=k", "", Some("\"1\"")),
+        ("/m", "/v1/maps/entry/m?key=k", "", Some("*")),
+    ] {
+        http.put(uri, 7).await.ok();
+        atomix.delete(path).await.unwrap();
+        let plain = tag.map_or_else(|| http.clone(), |tag| http.with("if-match", tag));
+        let keyed = plain.with("idempotency-key", &format!("{path}{tag:?}"));
+        // The gateway has the deleted resource open during the first write. The last write is a retry.
+        for http in [&plain, &keyed, &keyed] {
+            assert_eq!(http.put(&format!("{uri}{condition}"), 8).await.problem(), (412, "condition-failed"));
+            assert_eq!(atomix.exists(path).await.unwrap(), None, "{uri}");
+        }
+    }
+    http.put("/v1/numbers/value/n?if_equals=0", 8).await.ok();
+    assert_eq!(http.get("/v1/numbers/value/n").await.ok(), 8);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_probe_lists_the_outermost_folders_that_the_caller_may_read() {
+    let World { atomix, http, cluster, .. } = World::new(1).await;
+    assert_eq!(http.get("/v1/cluster/probe").await.ok()["folders"], json!(["/"]));
+    let [manager, reader] = add_rules(&atomix).await;
+    let atomix = cluster.client_builder().token(manager).connect(cluster.addresses()).await.unwrap();
+    let permissions = atomix.permissions().await.unwrap();
+    for folder in ["/shop", "/shop-2", "/shop/mail", "/billing"] {
+        permissions.add("reader", &[Right::Write], folder).await.unwrap();
+    }
+    permissions.add("another", &[Right::Read], "/secret").await.unwrap();
+    let probe = http.with_token(&reader).get("/v1/cluster/probe").await.ok();
+    assert_eq!(probe["folders"], json!(["/billing", "/shop", "/shop-2"]));
 }

@@ -314,6 +314,44 @@ impl<T: Serialize + DeserializeOwned, P: Serialize + DeserializeOwned> Page<T, P
     }
 }
 
+/// What a client has permission to see.
+///
+/// It is encoded as an empty [`Page`] of sessions, followed by the folders. A 0.2.0 server sends only the page,
+/// and a 0.2.0 client reads only the page.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Visibility {
+    /// Whether the client may see the sessions of all other clients.
+    pub sees_all_sessions: bool,
+    /// Up to [`Visibility::MAX_FOLDERS`] paths at and below which the client may read, in sorted order. None of
+    /// them is below another. The list is empty if the server is too old to send it.
+    pub folders: Vec<String>,
+}
+
+impl Visibility {
+    /// The query that this type responds to. No session has the ID 0.
+    pub const QUERY: ListSessions = ListSessions { first: SessionId(0), last: SessionId(0) };
+    /// The maximum number of folders in a response.
+    pub const MAX_FOLDERS: usize = 50;
+
+    /// Encodes the response.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        let page =
+            Page::<SessionSummary, SessionId> { is_filtered: !self.sees_all_sessions, ..Page::default() };
+        codec::to_bytes(&(OperationStatus::Ok, page, &self.folders))
+    }
+
+    /// Decodes a response, or returns `None` if it isn't a page.
+    #[must_use]
+    pub fn decode(answer: &Bytes) -> Option<Self> {
+        type Whole = (OperationStatus, Page<SessionSummary, SessionId>, Vec<String>);
+        let page = Page::<SessionSummary, SessionId>::decode(answer)?;
+        let folders = codec::take_from_bytes::<Whole>(answer).map(|((.., folders), _)| folders);
+        Some(Visibility { sees_all_sessions: !page.is_filtered, folders: folders.unwrap_or_default() })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use alloc::string::ToString;
@@ -349,6 +387,16 @@ mod tests {
         assert_eq!(Page::decode(&page.encode()), Some(page));
         let of_earlier_server = codec::to_bytes(&OperationStatus::Malformed);
         assert_eq!(Page::<SessionSummary, SessionId>::decode(&of_earlier_server), None);
+    }
+
+    #[test]
+    fn golden_bytes_of_visibility() {
+        let visibility = Visibility { sees_all_sessions: false, folders: vec!["/a".into()] };
+        assert_eq!(visibility.encode()[..], *b"\0\0\0\x01\x01\x02/a");
+        assert_eq!(Visibility::decode(&visibility.encode()).as_ref(), Some(&visibility));
+        let page = Page::<SessionSummary, SessionId> { is_filtered: true, ..Page::default() };
+        assert_eq!(Visibility::decode(&page.encode()), Some(Visibility::default()));
+        assert_eq!(Page::decode(&visibility.encode()), Some(page));
     }
 
     #[test]

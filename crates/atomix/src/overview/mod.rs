@@ -35,7 +35,7 @@ pub(crate) mod attribution;
 
 pub use atomix_protocol::introduction::{Introduction, TEXT_BYTES, quoted};
 pub use atomix_protocol::overview::{ClientInfo, Elapsed, Participant, Role, SessionSummary};
-use atomix_protocol::overview::{ListParticipants, ListSessions, Page, Position, Selection};
+use atomix_protocol::overview::{ListParticipants, ListSessions, Page, Position, Selection, Visibility};
 use atomix_protocol::sizes::{ListSizes, SizesPage};
 use atomix_resource::{Bytes, is_valid_path};
 
@@ -91,9 +91,7 @@ impl Atomix {
     /// # Errors
     /// Fails for the same reasons as [`Atomix::sessions`].
     pub async fn sees_all_sessions(&self) -> Result<bool, Error> {
-        let none = ListSessions::new(SessionId(0), SessionId(0)).encode();
-        let page = self.read_page::<SessionSummary, SessionId>(none, Page::decode).await?;
-        Ok(!page.is_filtered)
+        Ok(visibility(self).await?.sees_all_sessions)
     }
 
     /// Returns the details of one session, including everything that it holds, waits for and watches.
@@ -189,15 +187,17 @@ impl Atomix {
         Ok(rows)
     }
 
-    async fn read_page<T, P>(
-        &self,
-        query: Bytes,
-        decode: fn(&Bytes) -> Option<Page<T, P>>,
-    ) -> Result<Page<T, P>, Error> {
+    async fn read_page<T>(&self, query: Bytes, decode: fn(&Bytes) -> Option<T>) -> Result<T, Error> {
         let session = self.session().await?;
         let answer = session.query(query, Consistency::Linearizable).await.map_err(ResourceError::from)?;
         Ok(decode(&answer.body).ok_or(TOO_OLD)?)
     }
+}
+
+/// Returns what a client has permission to see.
+#[doc(hidden)]
+pub async fn visibility(atomix: &Atomix) -> Result<Visibility, Error> {
+    atomix.read_page(Visibility::QUERY.encode(), Visibility::decode).await
 }
 
 /// Returns one page of the results of [`Atomix::sizes`], along with a flag that is `true` if more pages

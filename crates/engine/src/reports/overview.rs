@@ -10,7 +10,7 @@ use atomix_protocol::access::ANONYMOUS;
 use atomix_protocol::introduction::{Introduction, QueryCount};
 use atomix_protocol::overview::{
     ClientInfo, Elapsed, ListParticipants, ListSessions, MOST_AWAITED, Page, Participant, Position, Role,
-    Selection, SessionSummary,
+    Selection, SessionSummary, Visibility,
 };
 use atomix_protocol::server_message::ServerMessage;
 use atomix_protocol::{ClusterTime, EntryNumber, LinkId, SessionId};
@@ -61,6 +61,7 @@ impl Query {
             access::rules_for(node, name).is_none_or(|rules| rules.allows(name, Action::Manage));
         let viewer = Viewer { node, leader, session, name, sees_all_sessions, now };
         match self {
+            Query::Sessions(Visibility::QUERY) => viewer.visibility().encode(),
             Query::Sessions(query) => viewer.sessions(state, query).encode(),
             Query::Participants(query) => viewer.participants(state, query).encode(),
         }
@@ -85,6 +86,16 @@ impl Viewer<'_> {
         let is_own =
             session == self.session || self.name != ANONYMOUS && client.name.as_deref() == Some(self.name);
         (is_own || self.sees_all_sessions).then_some(client)
+    }
+
+    fn visibility(&self) -> Visibility {
+        let mut visibility = Visibility::default();
+        visibility.sees_all_sessions = self.sees_all_sessions;
+        visibility.folders = match access::rules_for(self.node, self.name) {
+            Some(rules) => rules.folders_of(self.name, Visibility::MAX_FOLDERS),
+            None => vec!["/".into()],
+        };
+        visibility
     }
 
     /// Returns the size at which a page ends, leaving enough space in the frame for one more row.

@@ -110,8 +110,24 @@ impl Client {
     }
 
     /// Like [`Client::find`], but uses `open` to open the handle.
-    pub(crate) async fn find_with<H, T, O, F>(
+    pub(crate) fn find_with<H, T, O, F>(
         &self,
+        path: &str,
+        open: impl Fn() -> O,
+        call: impl Fn(H) -> F,
+    ) -> impl Future<Output = Result<Option<T>>>
+    where
+        H: Clone + Send + Sync + 'static,
+        O: Future<Output = Result<H>>,
+        F: Future<Output = Result<T>>,
+    {
+        self.call_if(false, path, open, call)
+    }
+
+    /// Like [`Client::call`], but returns `None` if the resource doesn't exist and `may_create` isn't set.
+    pub(super) async fn call_if<H, T, O, F>(
+        &self,
+        may_create: bool,
         path: &str,
         open: impl Fn() -> O,
         call: impl Fn(H) -> F,
@@ -124,7 +140,7 @@ impl Client {
         let open = &open;
         let is_missing = &AtomicBool::new(false);
         let existing = || async move {
-            if is_replay() || self.atomix.exists(path).await?.is_some() {
+            if may_create || is_replay() || self.atomix.exists(path).await?.is_some() {
                 return open().await;
             }
             is_missing.store(true, Ordering::Relaxed);

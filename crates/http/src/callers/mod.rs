@@ -273,6 +273,24 @@ impl Caller {
         self.client().await?.find(path, |handle| call(self.with_key(handle))).await
     }
 
+    /// Like [`Caller::create`] if `may_create` is set, and otherwise like [`Caller::find`].
+    ///
+    /// A write whose condition can't hold in a new resource must not create one, or else a late write would
+    /// bring back a resource that was deleted.
+    pub(crate) async fn create_if<H: Plain + Keyable, T, F>(
+        &self,
+        may_create: bool,
+        path: &str,
+        call: impl Fn(H) -> F,
+    ) -> Result<Option<T>>
+    where
+        F: Future<Output = Result<T>>,
+    {
+        let client = self.client().await?;
+        let open = || async { Ok(client.atomix.get::<H>(path).await?) };
+        client.call_if(may_create, path, open, |handle| call(self.with_key(handle))).await
+    }
+
     pub(crate) fn with_key<H: Keyable>(&self, handle: H) -> H {
         self.keyed.as_ref().map(|request| handle.keyed(request)).unwrap_or(handle)
     }

@@ -60,6 +60,9 @@ async fn set_number(
     Json(new): Json<i64>,
 ) -> Result<StatusCode> {
     let (caller, fences) = (&caller, &fences);
+    let expected = if_equals.unwrap_or(0);
+    let unequal =
+        move || Problem::new(Code::ConditionFailed, format!("not done: the number is not {expected}"));
     let set = |number: DistributedLong| async move {
         if fences.are_several() {
             let add = |txn: &Transaction| {
@@ -75,12 +78,11 @@ async fn set_number(
         match if_equals {
             None => Ok(number.set(new).await?),
             Some(old) if number.compare_and_set(old, new).await? => Ok(()),
-            Some(old) => {
-                Err(Problem::new(Code::ConditionFailed, format!("not done: the number is not {old}")))
-            }
+            Some(_) => Err(unequal()),
         }
     };
-    caller.create(&path, set).await.map(|()| StatusCode::NO_CONTENT)
+    // A number that doesn't exist counts as 0.
+    caller.create_if(expected == 0, &path, set).await?.map(|()| StatusCode::NO_CONTENT).ok_or_else(unequal)
 }
 
 /// Adds to the number and returns its new value.

@@ -58,22 +58,24 @@ fn problem(error: ValueError) -> Problem {
     }
 }
 
+fn when(condition: Condition) -> Result<When> {
+    match condition {
+        Condition::None => Ok(When::Always),
+        Condition::Absent => Ok(When::Absent),
+        Condition::Version(version) => Ok(When::Version(version)),
+        Condition::Present => Err(Problem::malformed(
+            "`If-Match: *` isn't supported when writing a value: send the value's `ETag` instead",
+        )),
+    }
+}
+
 async fn write(
     (caller, fences): (&Caller, &Fences),
     variable: Variable,
     value: Option<&Any>,
     condition: Condition,
 ) -> Result<(Version, bool)> {
-    let when = match condition {
-        Condition::None => When::Always,
-        Condition::Absent => When::Absent,
-        Condition::Version(version) => When::Version(version),
-        Condition::Present => {
-            return Err(Problem::malformed(
-                "`If-Match: *` isn't supported when writing a value: send the value's `ETag` instead",
-            ));
-        }
-    };
+    let when = when(condition)?;
     if fences.are_several() {
         let add = |txn: &Transaction| {
             let within = variable.within(txn);
@@ -141,6 +143,8 @@ async fn set_value(
     Json(Data(value)): Json<Data>,
 ) -> Result<Response> {
     let ttl = time_to_live(params.ttl_ms)?;
+    // Reject an unsupported condition even if the resource doesn't exist.
+    when(condition)?;
     let (value, writer) = (&value, (&caller, &fences));
     let set = |variable: Variable| async move {
         let read = || async { Ok(variable.get_versioned().await?) };
@@ -149,7 +153,8 @@ async fn set_value(
         let variable = if params.keep_ttl == Some(true) { variable.keeping_ttl() } else { variable };
         write(writer, variable, Some(converted.as_ref().unwrap_or(value)), condition).await
     };
-    caller.create(&path, set).await.map(written)
+    let outcome = caller.create_if(condition.allows_missing(), &path, set).await?;
+    outcome.map(written).ok_or_else(|| condition.failed())
 }
 
 /// Removes the value.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use atomix::overview::visibility;
 use atomix::{Address, Member, MemberKind, Status};
 use serde::Serialize;
 use tokio::time::Instant;
@@ -193,9 +194,12 @@ struct ClusterProbe {
     read_micros: u64,
     /// Whether you have the `manage` permission at `/`. If there are no ACL rules, every client has it.
     manages: bool,
+    /// Up to 50 paths at and below which you may read, such as `["/"]`. Empty if the leader still runs 0.2.0.
+    #[schema(required = false)]
+    folders: Vec<String>,
 }
 
-/// Times a linearizable read, and reports whether you have permission to manage the cluster.
+/// Times a linearizable read, and reports what you may read and whether you may manage the cluster.
 ///
 /// Only succeeds if the cluster has a leader and a quorum.
 #[utoipa::path(get, path = "/v1/cluster/probe", tag = "cluster", responses(
@@ -206,8 +210,8 @@ async fn probe_cluster(caller: Caller, _: NoParams) -> Result<Json<ClusterProbe>
     let begun = Instant::now();
     // Any client may send this query, so checking the permission this way never makes the leader log a
     // denial.
-    let manages = client.atomix.sees_all_sessions().await?;
+    let visible = visibility(&client.atomix).await?;
     let read_micros = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
-    caller.survey().set_may_manage(manages);
-    Ok(Json(ClusterProbe { read_micros, manages }))
+    caller.survey().set_may_manage(visible.sees_all_sessions);
+    Ok(Json(ClusterProbe { read_micros, manages: visible.sees_all_sessions, folders: visible.folders }))
 }

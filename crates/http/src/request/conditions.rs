@@ -38,10 +38,15 @@ pub(crate) struct ConditionHeaders {
 }
 
 impl Condition {
+    /// Returns whether the condition holds if there is no value.
+    pub(crate) fn allows_missing(self) -> bool {
+        matches!(self, Condition::None | Condition::Absent)
+    }
+
     /// Returns the result of a conditional removal if the resource doesn't exist. Fails if the condition
     /// requires an existing value, and otherwise returns `false` because nothing was removed.
     pub(crate) fn of_missing(self) -> Result<bool> {
-        if matches!(self, Condition::None | Condition::Absent) { Ok(false) } else { Err(self.failed()) }
+        if self.allows_missing() { Ok(false) } else { Err(self.failed()) }
     }
 
     /// Returns the problem for a write whose condition wasn't met.

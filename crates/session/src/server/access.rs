@@ -27,6 +27,12 @@ pub trait Access {
         None
     }
 
+    /// Returns the first `most` paths at and below which `client` may read, in sorted order. Omits any path that
+    /// is below another one.
+    fn folders_of(&self, _client: &str, _most: usize) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Returns `true` if a command only starts or stops a watch, closes a handle, or releases something that
     /// its session holds.
     fn is_for_readers(&self, session: SessionId, command: &Bytes) -> bool;

@@ -153,7 +153,7 @@ async fn get_entry(
     condition.answer(entry.version, Json(Data(entry.value)))
 }
 
-/// Sets the value of a key, creating the map if it doesn't exist.
+/// Sets the value of a key. Creates the map if it doesn't exist, unless you send `If-Match`.
 #[utoipa::path(put, path = "/v1/maps/entry/{*path}", tag = "maps", request_body = Data,
     params(At, Put, ConditionHeaders, FenceHeader), responses(
     (status = 200, description = "The existing value was replaced",
@@ -185,8 +185,8 @@ async fn put_entry(
         let map = if params.keep_ttl == Some(true) { map.keeping_ttl() } else { map };
         write(writer, map, key, Some(converted.as_ref().unwrap_or(value)), condition).await
     };
-    match caller.create(path, put).await {
-        Ok(outcome) => Ok(written(outcome)),
+    match caller.create_if(condition.allows_missing(), path, put).await {
+        Ok(outcome) => outcome.map(written).ok_or_else(|| condition.failed()),
         Err(problem) => Err(with_hint(&caller, path, key, problem).await),
     }
 }

@@ -17,7 +17,7 @@ use crate::server::registry::Registry;
 use crate::state::permissions::{PATH, Permissions};
 use crate::state::resource::Resource;
 use crate::wire::idempotency::Keyed;
-use crate::wire::path::counted_prefixes;
+use crate::wire::path::{counted_prefixes, is_below};
 use crate::wire::request::{Query, Request};
 use crate::wire::transaction::support::SupportQuery;
 use crate::wire::transaction::{Commit, EncodedOperation};
@@ -264,6 +264,17 @@ impl Access for Registry {
             return Some(missing.with_right_to_change(kind.right));
         }
         Some(missing)
+    }
+
+    fn folders_of(&self, client: &str, most: usize) -> Vec<String> {
+        let mut folders = Vec::<String>::new();
+        // Every permission includes `read`, and the rules are sorted so that a folder precedes those below it.
+        for rule in self.permissions().map_or(&[][..], |permissions| permissions.rules_of(client)) {
+            if folders.len() < most && !folders.iter().any(|folder| is_below(&rule.prefix, folder)) {
+                folders.push(rule.prefix.clone());
+            }
+        }
+        folders
     }
 
     fn is_for_readers(&self, session: SessionId, command: &Bytes) -> bool {
