@@ -84,7 +84,7 @@ fn as_process(http: &Http, pid: u32) -> Http {
 }
 
 /// Opens a session for a process. Returns a client that names both, and the session's number.
-async fn session_of(http: &Http, pid: u32) -> (Http, u64) {
+pub(crate) async fn session_of(http: &Http, pid: u32) -> (Http, u64) {
     let settings = json!({"program": "night jobé.py", "host": "web-1", "pid": pid, "ttl_ms": 30_000});
     let opened = http.post("/v1/sessions", settings).await.ok();
     let session = as_process(http, pid).with("atomix-session", opened["session"].as_str().unwrap());

@@ -3,7 +3,7 @@
 // A source, such as a poll or an event stream, starts the first time a view calls `use` with its key. It
 // stops after the first redraw that doesn't use it.
 
-/** @type {Map<string, { source: { stop(): void }, isUsed: boolean }>} */
+/** @type {Map<string, { source: { stop(): void, refresh?(): void }, isUsed: boolean }>} */
 const sources = new Map();
 let draw = () => {};
 let isDue = false;

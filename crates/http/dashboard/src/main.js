@@ -1,7 +1,7 @@
 // Starts the dashboard. Each page is a function that turns the current data into a description of its
 // elements.
 
-import { access } from "./data/api.js";
+import { access, guardHistory } from "./data/api.js";
 import { useClusterName } from "./data/cluster.js";
 import { render } from "./dom.js";
 import { redraw, start } from "./live.js";
@@ -10,7 +10,7 @@ import { overview } from "./pages/overview.js";
 import { resources } from "./pages/resources.js";
 import { sessions } from "./pages/sessions.js";
 import { tasks } from "./pages/tasks.js";
-import { dialog } from "./parts/dialog.js";
+import { closeDialog, dialog } from "./parts/dialog.js";
 import { frame, signIn } from "./parts/frame.js";
 import { route } from "./route.js";
 
@@ -27,6 +27,8 @@ const PAGES = [
 
 const root = document.getElementById("app") ?? document.body;
 
+guardHistory();
+addEventListener("hashchange", closeDialog);
 addEventListener("hashchange", redraw);
 addEventListener("resize", redraw);
 start(() => {

@@ -29,7 +29,16 @@ export function fullPath(path) {
   return `/${path.replace(/^\/+|\/+$/g, "")}`;
 }
 
-/** Returns the folder that the pages show. A user without `read` permission at `/` must choose one. */
+/**
+ * Returns whether `path` is `folder` or lies below it.
+ * @param {string} path
+ * @param {string} folder
+ */
+export function isBelow(path, folder) {
+  return folder === "/" || `${path}/`.startsWith(`${folder}/`);
+}
+
+/** Returns the folder that the pages show. */
 export function folder() {
   return fullPath(param("folder"));
 }
@@ -54,7 +63,7 @@ function fragment(page, params, changes) {
  * @param {Params} params
  */
 export function href(page, params = {}) {
-  const isInside = !params.path || `${params.path}/`.startsWith(`${folder()}/`);
+  const isInside = !params.path || isBelow(String(params.path), folder());
   return fragment(page, new URLSearchParams(), { folder: isInside ? param("folder") : null, ...params });
 }
 
@@ -81,6 +90,6 @@ export function go(changes) {
  * @param {Params} changes
  */
 export function replace(changes) {
-  history.replaceState(null, "", here(changes));
+  history.replaceState(history.state, "", here(changes));
   redraw();
 }

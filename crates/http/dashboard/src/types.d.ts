@@ -41,6 +41,7 @@ interface ServerStatus {
 interface Probe {
   read_micros: number;
   manages: boolean;
+  folders?: string[];
 }
 
 interface DoctorReport {

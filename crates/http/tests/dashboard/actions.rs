@@ -1,10 +1,15 @@
 //! Tests operator actions in the dashboard, such as revoking a lock or ending a session.
 
+use std::time::Duration;
+
 use atomix::Loss;
 use axum::Router;
+use futures_util::future::join_all;
+use serde_json::json;
 
 use super::browser::{Browser, ENTER, ESCAPE, TAB};
 use crate::operators::add_rules;
+use crate::processes::session_of;
 use crate::support::{World, serve};
 
 const REVOKE: &str = "button[aria-label^=Revoke]";
@@ -76,9 +81,7 @@ async fn a_token_opens_its_own_folder_below_a_prefix() {
     browser.until(&format!("$('[role=alert] .notice') && {asks}")).await;
     browser.press(&format!("{}{ENTER}", reader.expose())).await;
 
-    browser.until("shows('Limited permissions') && shows('enter a path that you have permission')").await;
-    browser.tab_to(".scope input").await;
-    browser.press(&format!("shop{ENTER}")).await;
+    browser.until("shows('Limited permissions') && shows('only shows the folder /shop')").await;
     browser.shows("first motto").await;
     http.with_token(&manager).put("/v1/values/value/shop/motto", "\"second motto\"").await.ok();
     browser.shows("second motto").await;
@@ -144,4 +147,32 @@ async fn a_revocation_names_every_grant_that_it_takes_and_only_the_dashboard_is_
     browser.until("shows('Revoke this permit and 1 other?') && shows('Also revoked')").await;
     browser.confirm("Revoked the permit and 1 other").await;
     browser.close(&[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs chromium and chromedriver"]
+async fn the_busiest_session_is_the_job_that_holds_the_lock() {
+    let World { http, cluster: _cluster, .. } = World::new(1).await;
+    let (job, session) = session_of(&http, 4242).await;
+    job.put("/v1/locks/holder/jobs/nightly", "").await.ok();
+    let work = async {
+        while job.put("/v1/sessions/current", "").await.status < 300 {
+            join_all((0..20).map(|number| job.put("/v1/values/value/done", number))).await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    let operate = async {
+        let browser = Browser::open(&http, "/#/sessions").await;
+        browser.choose("Busiest first").await;
+        let close = format!("tbody tr:first-child [aria-label='Close session {session}']");
+        browser
+            .until(&format!("$({}) && $('tbody tr').textContent.includes('pid 4242')", json!(close)))
+            .await;
+        browser.click(&format!("[aria-label='Close session {session}']")).await;
+        browser.shows("Holds/jobs/nightly (lock)").await;
+        browser.confirm("Closing session").await;
+        browser.close(&[]).await;
+    };
+    // The job stops when it learns that its session was closed.
+    tokio::join!(work, operate);
 }

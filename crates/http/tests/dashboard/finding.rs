@@ -1,7 +1,7 @@
 //! Tests filters and pages, and that the URL keeps them.
 
 use atomix::DistributedTaskQueue;
-use atomix::queue::Failure;
+use atomix::queue::{Failure, TaskOptions};
 use atomix::resource::encoding::Any;
 use futures_util::future::join_all;
 
@@ -85,5 +85,47 @@ async fn among_many_queues_those_in_trouble_come_first_and_the_tasks_remain_on_s
     browser.run(later).await;
     browser.type_into(SEARCH, "stuck").await;
     browser.until(&format!("{listed} === '/q/117' && shows('stuck: due for 2 h')")).await;
+    browser.close(&[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs chromium and chromedriver"]
+async fn types_long_payloads_and_the_last_dead_task_can_be_found() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    http.put("/v1/numbers/value/a", 1).await.ok();
+    http.post("/v1/rate-limiters/acquire/b?key=k&limit=1&period_ms=3600000", "").await.ok();
+    let tasks: DistributedTaskQueue<String> = atomix.get("/mail").await.unwrap();
+    for key in 0..27 {
+        let payload = if key == 0 { "x ".repeat(15_000) + "the end" } else { String::new() };
+        tasks.submit_with(&payload, TaskOptions::new().key(key.to_string())).await.unwrap();
+        tasks.take().await.unwrap().fail(Failure::permanent("no address")).await.unwrap();
+    }
+    // This keeps the first task from being revived.
+    tasks.submit_with(&String::new(), TaskOptions::new().key("0")).await.unwrap();
+
+    let browser = Browser::open(&http, "/#/resources").await;
+    for (typed, path) in [("counter", "/a"), ("Rate limiters", "/b"), ("long", "/a"), ("task queue", "/mail")]
+    {
+        browser.type_into(SEARCH, typed).await;
+        browser
+            .until(&format!("all('.row > :first-child').map((it) => it.textContent).join() === '{path}'"))
+            .await;
+    }
+
+    browser.click("nav a[href='#/tasks']").await;
+    browser.until("location.hash === '#/tasks?path=/mail&state=dead'").await;
+    browser.choose("Next").await;
+    browser.shows("Page 2").await;
+    browser.choose("Revive all").await;
+    browser.confirm("Revived 26 tasks.").await;
+    browser.until("all('.tasks li').length === 1 && !shows('Page 2') && !shows('the end')").await;
+    browser.click(".cell summary").await;
+    browser.choose("Show all").await;
+    browser.shows("the end").await;
+
+    browser.choose("Discard").await;
+    browser.until("$('dialog')").await;
+    browser.run("history.go(-2)").await;
+    browser.until("$('h1').textContent === 'Resources' && !$('dialog')").await;
     browser.close(&[]).await;
 }

@@ -32,7 +32,7 @@ async fn a_request_that_waited_for_a_majority_does_not_delay_the_next_one() {
     for server in [1, 2] {
         http.put(&format!("/v1/dev/servers?server={server}&condition=killed"), "").await.ok();
     }
-    browser.until("shows('Last updated') && $('.stale .empty')").await;
+    browser.until("shows('Last updated') && shows('No leader is available') && $('.stale .empty')").await;
     for server in [1, 2] {
         http.put(&format!("/v1/dev/servers?server={server}&condition=running"), "").await.ok();
     }
@@ -40,6 +40,14 @@ async fn a_request_that_waited_for_a_majority_does_not_delay_the_next_one() {
     let _guard = atomix.lock("/after/the/outage").await.unwrap().lock().await.unwrap();
     browser.shows("/after/the/outage").await;
     browser.until(&format!("{} < 10_000", longest_pause_ms("participants"))).await;
+
+    // A page that is opened during an outage also names its cause.
+    for server in [1, 2] {
+        http.put(&format!("/v1/dev/servers?server={server}&condition=killed"), "").await.ok();
+    }
+    browser.shows("No leader is available").await;
+    browser.go("#/holders?folder=/after").await;
+    browser.until("shows('No leader is available') && !shows('Last updated')").await;
 
     // Data is stale once it is old, even if no request has failed.
     let ages = "const { Poll } = await import('/dashboard/data/poll.js'); \

@@ -84,8 +84,6 @@ async fn a_user_with_one_folder_works_over_https_and_through_a_proxy_with_a_pref
         browser.load(&format!("{site}#/resources?path=/shop/motto")).await;
         browser.until(&format!("{ASKS} && shows('unencrypted') === {}", site.starts_with("http:"))).await;
         sign_in(&browser, user.expose()).await;
-        browser.shows("enter a path that you have permission").await;
-        browser.type_into(".scope input", &format!("shop{ENTER}")).await;
         browser.until(IS_LIVE).await;
         motto.set(&site).await.unwrap();
         browser.until(&format!("shows('{site}') && !shows('secret')")).await;
@@ -103,5 +101,49 @@ async fn a_user_with_one_folder_works_over_https_and_through_a_proxy_with_a_pref
         browser.choose("Sign out").await;
         browser.until(&format!("{ASKS} && !location.hash.includes('shop') && !sessionStorage.length")).await;
     }
+    browser.close(&[401, 403]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs chromium and chromedriver"]
+async fn a_user_finds_their_folders_and_leaves_no_filters_behind() {
+    let World { atomix, http, cluster, .. } = World::new(1).await;
+    for folder in ["billing", "shop", "tax", "users"] {
+        http.put(&format!("/v1/values/value/{folder}/{folder}-data"), 1).await.ok();
+    }
+    let [manager, reader] = add_rules(&atomix).await;
+    let atomix = cluster.client_builder().token(manager.clone()).connect(cluster.addresses()).await.unwrap();
+    let permissions = atomix.permissions().await.unwrap();
+    let permit = async |folder: &str| permissions.add("reader", &[Right::Read], folder).await.unwrap();
+    permit("/billing").await;
+    let browser = Browser::open(&http, "/#/resources").await;
+    sign_in(&browser, reader.expose()).await;
+    browser.until("shows('billing-data') && !shows('Show all folders')").await;
+    browser.click(".notice a[href$='folder=/shop']").await;
+    browser.shows("shop-data").await;
+
+    // A rejected page recovers when the user gets another folder.
+    browser.go("#/resources?folder=/tax&filter=data").await;
+    browser.shows("Try again").await;
+    permit("/tax").await;
+    browser.shows("tax-data").await;
+    // A 0.2.0 leader doesn't report the folders, so the user has to try again.
+    let older = r#"const real = fetch; window.fetch = async (url, options) =>
+        url.pathname.endsWith('probe') ? Response.json({ read_micros: 1, manages: false, folders: [] }) : real(url, options)"#;
+    browser.run(older).await;
+    browser.shows("Show all folders").await;
+    browser.go("#/resources?folder=/users&filter=data").await;
+    browser.shows("enter a path that you have permission").await;
+    permit("/users").await;
+    browser.choose("Try again").await;
+    browser.shows("users-data").await;
+
+    browser.choose("Sign out").await;
+    sign_in(&browser, manager.expose()).await;
+    browser.shows("Overview").await;
+    browser.run("window.hasMoved = false; onpopstate = () => { hasMoved = true }; history.back()").await;
+    browser
+        .until("window.hasMoved !== false && location.hash === '#/' && $('h1').textContent === 'Overview'")
+        .await;
     browser.close(&[401, 403]).await;
 }

@@ -142,7 +142,7 @@ async fn each_action_reports_what_it_really_did() {
 }
 
 /// Errors as workers report them, and the line of each that says what went wrong.
-const ERRORS: [(&str, &str); 9] = [
+const ERRORS: [(&str, &str); 12] = [
     (
         "exit code 1: /app/job.js:3\nthrow new TypeError('no address');\n^\n\nTypeError: no address\n    at send (/app/job.js:3:7)\n\nNode.js v22",
         "TypeError: no address",
@@ -170,6 +170,15 @@ const ERRORS: [(&str, &str); 9] = [
     ("exit code 1: starting\ncp: cannot stat 'a'\ncleaning up", "cp: cannot stat 'a'"),
     ("exit code 7: starting\ncurl: (7) connection refused", "curl: (7) connection refused"),
     ("no address\nthe customer has none", "no address"),
+    ("RuntimeError: declined\nCardError: no funds\n  at charge (shop/pay.py:7)", "RuntimeError: declined"),
+    (
+        "Traceback (most recent call last):\n  File \"a.py\", line 1\n    a()\nKeyError: 'to'",
+        "KeyError: 'to'",
+    ),
+    (
+        "exit code 1: + Exception Group Traceback (most recent call last):\n  |   File \"a.py\", line 1\n  | ExceptionGroup: batch (1 sub-exception)\n  +-+--- 1 ---\n    | KeyError: 'to'\n    +---",
+        "ExceptionGroup: batch (1 sub-exception)",
+    ),
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

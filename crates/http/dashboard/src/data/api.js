@@ -6,18 +6,22 @@ import { parse } from "./json.js";
 /** The API's URL is relative to this file, because an application may serve the dashboard under a prefix. */
 const BASE = new URL("../../v1/", import.meta.url);
 const TOKEN_KEY = `atomix token ${BASE.pathname}`;
+const SIGN_IN_KEY = `atomix sign-in ${BASE.pathname}`;
 /** Longer than the gateway's own timeout, so that we receive its more specific error message. */
-const TIMEOUT_MS = 25_000;
+export const TIMEOUT_MS = 25_000;
 
 /** @typedef {Record<string, string | number | null | undefined>} Query */
 /**
  * `version` makes a write conditional on the value having that version. If `version` is `null`, the write
- * succeeds only if there is no value.
- * @typedef {{ method?: string, query?: Query, signal?: AbortSignal, raw?: string[], lastEventId?: string, body?: RawJson, version?: string | null }} Options
+ * succeeds only if there is no value. `key` is a write's idempotency key.
+ * @typedef {{ method?: string, query?: Query, signal?: AbortSignal, raw?: string[], lastEventId?: string, body?: RawJson, version?: string | null, key?: string }} Options
  */
 
 /** An error from the API. Status 0 means that no response arrived. */
 export class Problem extends Error {
+  /** Whether a write with an unknown outcome can't take effect twice if the user tries again. */
+  isSafeToRepeat = false;
+
   /** @param {{ status: number, detail: string, code?: string, reason?: string, effect?: string }} body */
   constructor({ status, detail, code = "", reason = "", effect = "unknown" }) {
     super(detail);
@@ -57,6 +61,30 @@ export const access = {
   isUnconfirmed: false,
 };
 
+/** Returns a unique string. Browsers offer `randomUUID` only over HTTPS. */
+export function randomId() {
+  return crypto.getRandomValues(new Uint32Array(4)).join("-");
+}
+
+/**
+ * Keeps Back and Forward from showing the paths and filters of a user who has signed out. A page can't delete
+ * the tab's history, so this marks each entry with its sign-in, and clears an entry that has another mark.
+ */
+export function guardHistory() {
+  const signIn = access.token && (sessionStorage.getItem(SIGN_IN_KEY) ?? randomId());
+  if (signIn) sessionStorage.setItem(SIGN_IN_KEY, signIn);
+  const check = () => {
+    const isForeign = history.state !== null && history.state !== signIn;
+    history.replaceState(signIn, "", isForeign ? "#/" : null);
+  };
+  addEventListener("hashchange", check);
+  // The browser may also restore a whole page from its cache, with the previous user's token and data.
+  addEventListener("pageshow", () => {
+    if (sessionStorage.getItem(TOKEN_KEY) !== access.token) location.reload();
+  });
+  check();
+}
+
 /**
  * Stores the access token for this tab, or removes it if `token` is `null`. Then reloads the page, so that
  * none of the previous user's data remains.
@@ -65,6 +93,9 @@ export const access = {
 export function changeToken(token) {
   if (token === null) sessionStorage.removeItem(TOKEN_KEY);
   else sessionStorage.setItem(TOKEN_KEY, token);
+  sessionStorage.removeItem(SIGN_IN_KEY);
+  // The next user takes over this entry, so that signing in doesn't lose the link that they followed.
+  history.replaceState(null, "");
   location.reload();
 }
 
@@ -90,7 +121,7 @@ export function at(route, path) {
  * @param {string} route
  * @param {Options} options
  */
-export async function send(route, { method = "GET", query = {}, signal, lastEventId, body, version }) {
+export async function send(route, { method = "GET", query = {}, signal, lastEventId, body, version, key }) {
   const url = new URL(route, BASE);
   for (const [name, value] of Object.entries(query)) {
     if (value !== null && value !== undefined) url.searchParams.set(name, String(value));
@@ -101,6 +132,7 @@ export async function send(route, { method = "GET", query = {}, signal, lastEven
   const headers = new Headers({ "x-requested-with": "atomix-dashboard" });
   if (access.token) headers.set("authorization", `Bearer ${access.token}`);
   if (lastEventId) headers.set("last-event-id", lastEventId);
+  if (key) headers.set("idempotency-key", key);
   if (version === null) headers.set("if-none-match", "*");
   else if (version !== undefined) headers.set("if-match", `"${version}"`);
   const response = await fetch(url, {

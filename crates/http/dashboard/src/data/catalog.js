@@ -1,7 +1,7 @@
 // The catalog: a tree of all resources under a folder, with the total count and size of each subtree.
 
 import { folder } from "../route.js";
-import { call } from "./api.js";
+import { call, Problem } from "./api.js";
 import { usePoll } from "./poll.js";
 
 /** The number of resources per request, small enough that adding them to the tree doesn't freeze the page. */
@@ -16,6 +16,17 @@ const PAGE = 5000;
 export async function findResource(path, signal) {
   const [first] = (await call("cluster/resources", { query: { under: path, limit: 1 }, signal })).resources;
   return first?.path === path ? first : null;
+}
+
+/**
+ * Throws a `Problem` if a resource was deleted. Call this before a write that would create it again.
+ * @param {string} path
+ */
+export async function checkExists(path) {
+  const found = await findResource(path).catch((error) => {
+    throw Problem.notDone(Problem.from(error).message);
+  });
+  if (!found) throw Problem.notDone("nothing was changed, because the resource no longer exists");
 }
 
 /** One path in the tree. A path can have both a resource and children. */

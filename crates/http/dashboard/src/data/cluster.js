@@ -1,7 +1,7 @@
 // Polls the cluster's status and the user's permissions, and records the history for the overview page.
 
 import { call } from "./api.js";
-import { usePoll } from "./poll.js";
+import { refreshAll, usePoll } from "./poll.js";
 
 /** @typedef {{ at: number, value: number | null }} Point */
 
@@ -48,17 +48,35 @@ export function useClusterName() {
   return status?.name ?? (status?.cluster ? `cluster ${status.cluster.slice(0, 8)}` : undefined);
 }
 
+/** Returns whether the servers report that they have no leader. */
+export function useHasNoLeader() {
+  const { data, isStale } = useStatus();
+  return !isStale && data?.leader === null;
+}
+
+function useProbe() {
+  /** @type {(signal: AbortSignal, poll: import("./poll.js").Poll<Probe>) => Promise<Probe>} */
+  const load = async (signal, { data: before }) => {
+    /** @type {Probe} */
+    const probe = await call("cluster/probe", { signal });
+    add(history.readMs, probe.read_micros / 1000);
+    // A new permission may allow a request that was rejected.
+    if (before && String(before.folders) !== String(probe.folders)) refreshAll();
+    return probe;
+  };
+  return usePoll("probe", SAMPLE_MS, load, 0).data;
+}
+
 /**
  * Returns whether the user has the `manage` permission at `/`, or `undefined` until a leader has responded.
  */
 export function useManages() {
-  /** @type {(signal: AbortSignal) => Promise<Probe>} */
-  const load = async (signal) => {
-    const probe = await call("cluster/probe", { signal });
-    add(history.readMs, probe.read_micros / 1000);
-    return probe;
-  };
-  return usePoll("probe", SAMPLE_MS, load, 0).data?.manages;
+  return useProbe()?.manages;
+}
+
+/** Returns the outermost folders that the user may read, or an empty list if they are unknown. */
+export function useFolders() {
+  return useProbe()?.folders ?? [];
 }
 
 /**

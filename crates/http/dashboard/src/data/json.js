@@ -56,6 +56,18 @@ export function indented(json) {
 }
 
 /**
+ * Parses JSON, but turns every number into one that only tells its kind: 1 for a non-negative integer, -1 for
+ * a negative one, and 0.5 for any other number. `JSON.parse` alone would turn `2.0` into an integer.
+ * @param {RawJson} json
+ * @returns {unknown}
+ */
+export function withNumbersAsKinds(json) {
+  /** @param {string} token */
+  const kind = (token) => (/[.e]/i.test(token) ? "0.5" : token.startsWith("-") ? "-1" : "1");
+  return JSON.parse(json.replace(TOKEN, (token) => (/^[-\d]/.test(token) ? kind(token) : token)));
+}
+
+/**
  * Returns the string that `json` contains, or `undefined` if it is another type.
  * @param {RawJson} json
  * @returns {string | undefined}

@@ -144,9 +144,7 @@ export function useRoute(route, pauseMs, options = {}) {
   return usePoll(key, pauseMs, (signal) => call(route, { ...options, signal }));
 }
 
-/** Refreshes every poll that the page is using. */
+/** Refreshes every poll that the page is using, and reconnects the streams that were rejected. */
 export function refreshAll() {
-  for (const source of running()) {
-    if (source instanceof Poll) source.refresh();
-  }
+  for (const source of running()) source.refresh?.();
 }

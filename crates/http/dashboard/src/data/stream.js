@@ -22,6 +22,7 @@ export class Stream {
   #stopped = new AbortController();
   #attempt = new AbortController();
   #listener;
+  #start;
 
   /**
    * @param {string} noun such as `maps`
@@ -32,7 +33,15 @@ export class Stream {
     this.#listener = listener;
     const { signal } = this.#stopped;
     document.addEventListener("visibilitychange", () => this.#attempt.abort(), { signal });
-    this.#run(noun, path);
+    this.#start = () => this.#run(noun, path);
+    this.#start();
+  }
+
+  /** Connects again if the stream was rejected. */
+  refresh() {
+    if (this.state !== "ended") return;
+    this.state = "connecting";
+    this.#start();
   }
 
   stop() {

@@ -24,9 +24,10 @@ import { participantTable } from "../parts/clients.js";
 import { confirm } from "../parts/dialog.js";
 import { jsonCell, keyCell, message, paragraph, visible } from "../parts/text.js";
 import { go, href, param } from "../route.js";
-import { askToAdd, entryActions, ttlButton } from "./entries.js";
+import { entryActions, ttlButton } from "./entries.js";
 import { groupView, shardsView } from "./groups.js";
 import { useEntries } from "./key_filter.js";
+import { askToAdd } from "./new_entry.js";
 import { counterView, leaderView, valueView } from "./variables.js";
 
 /** @import { View } from "../dom.js" */
@@ -136,8 +137,9 @@ function mapView(path) {
   const stream = use(`map ${path}`, () => new Stream("maps", path, () => watched.poll.refresh()));
   /** @param {EntryPage} found */
   const entries = (found) => {
+    const footer = buttons(found.entries, found.next);
     if (found.entries.length === 0)
-      return [empty(param("key") ? "No keys match the filter." : "The map is empty."), buttons(null)];
+      return [empty(param("key") ? "No keys match the filter." : "The map is empty."), footer];
     const rows = found.entries.map((entry) => ({
       key: entry.key,
       cells: [
@@ -148,9 +150,9 @@ function mapView(path) {
         entryActions(path, entry),
       ],
     }));
-    return [table("entries", ["Key", "Value", "#Version", "#TTL", "!Actions"], rows), buttons(found.next)];
+    return [table("entries", ["Key", "Value", "#Version", "#TTL", "!Actions"], rows), footer];
   };
-  const add = button("Add entry", () => askToAdd(path, poll.data?.entries[0]));
+  const add = button("Add entry", () => askToAdd(path));
   const filter = filterField("Filter by key or prefix", "key", { after: null });
   return liveCard("Entries", stream, [filter, add], loaded(poll, entries));
 }

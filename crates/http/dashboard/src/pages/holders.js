@@ -1,19 +1,12 @@
 // The Holders page, which lists the holders and waiters of all resources in the selected folder.
 
+import { kindMatcher } from "../data/kinds.js";
 import { useRoute } from "../data/poll.js";
 import { h } from "../dom.js";
 import { count, counted } from "../format.js";
-import {
-  empty,
-  filterField,
-  loaded,
-  NAME_A_FOLDER,
-  notice,
-  pageHead,
-  scopeField,
-  scopeNotice,
-} from "../parts/blocks.js";
+import { empty, filterField, loaded, notice, pageHead } from "../parts/blocks.js";
 import { participantTable, reported, verified } from "../parts/clients.js";
+import { NAME_A_FOLDER, scopeField, scopeNotice } from "../parts/scope.js";
 import { folder, param } from "../route.js";
 
 const MAX_ROWS = 5000;
@@ -23,9 +16,11 @@ export function holders() {
   /** @type {import("../data/poll.js").Poll<ParticipantPage>} */
   const poll = useRoute("cluster/participants", 1000, { query: { under: folder(), limit: MAX_ROWS } });
   const wanted = param("filter").trim().toLowerCase();
+  const isWantedKind = kindMatcher(wanted);
   /** @param {Participant} participant */
   const fits = ({ path, kind, session, client }) =>
     !wanted ||
+    isWantedKind(kind) ||
     [path, kind, session, verified(client), reported(client)].join("\n").toLowerCase().includes(wanted);
   /** @param {ParticipantPage} page */
   const list = ({ participants, total }) => {

@@ -1,7 +1,7 @@
 // The actions that an operator can take on a queue and its tasks. Each one asks for confirmation first.
 
 import { at, call, Problem, send } from "../data/api.js";
-import { findResource } from "../data/catalog.js";
+import { checkExists } from "../data/catalog.js";
 import { h } from "../dom.js";
 import { counted, duration, parseDuration } from "../format.js";
 import { confirm } from "../parts/dialog.js";
@@ -13,9 +13,10 @@ import { errorSummary } from "../parts/trace.js";
  * @param {string} path
  * @param {import("../data/api.js").Query} query
  * @param {string} report
+ * @returns {import("../parts/dialog.js").Question["run"]}
  */
-const post = (action, path, query, report) => async () => {
-  await call(at(`tasks/${action}`, path), { method: "POST", query });
+const post = (action, path, query, report) => async (writer) => {
+  await writer.send(at(`tasks/${action}`, path), { method: "POST", query });
   return report;
 };
 
@@ -177,6 +178,21 @@ export function askToDiscardAll(path, dead) {
 }
 
 /**
+ * Reports how long a queue is paused now. A pause with a duration never shortens a longer one.
+ * @param {string} path
+ * @param {number} wantedMs
+ */
+async function timedPauseReport(path, wantedMs) {
+  /** @type {TaskCounts | null} */
+  const counts = await call(at("tasks/counts", path)).catch(() => null);
+  if (!counts) return `Queue paused for at least ${duration(wantedMs)}.`;
+  const leftMs = counts.paused ? counts.resumes_in_ms : 0;
+  if (leftMs === null) return "Already paused until someone resumes it.";
+  if (leftMs > wantedMs) return `Already paused for another ${duration(leftMs)}.`;
+  return `Queue paused for ${duration(wantedMs)}.`;
+}
+
+/**
  * @param {string} path
  */
 export function askToPause(path) {
@@ -205,14 +221,13 @@ export function askToPause(path) {
     consequence:
       "Workers finish their current tasks but don't receive new ones. Producers can still submit tasks.",
     verb: "Pause",
-    run: async () => {
+    run: async (writer) => {
       const for_ms = parseDuration(length);
       if (length && !for_ms)
         throw Problem.notDone("enter a duration with a unit, such as 90s, 15m or 2h, or leave it empty");
-      // Pausing would create the queue again if it was deleted in the meantime.
-      if (!(await findResource(path))) throw Problem.notDone("the queue no longer exists");
-      await call(at("tasks/pause", path), { method: "POST", query: { for_ms } });
-      return for_ms ? `Queue paused for ${duration(for_ms)}.` : "Queue paused.";
+      await checkExists(path);
+      await writer.send(at("tasks/pause", path), { method: "POST", query: { for_ms } });
+      return for_ms ? await timedPauseReport(path, for_ms) : "Queue paused.";
     },
   });
 }

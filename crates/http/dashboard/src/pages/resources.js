@@ -3,17 +3,8 @@
 import { useCatalog } from "../data/catalog.js";
 import { h } from "../dom.js";
 import { bytes, counted, duration } from "../format.js";
-import {
-  button,
-  empty,
-  filterField,
-  loaded,
-  NAME_A_FOLDER,
-  orderButton,
-  pageHead,
-  scopeField,
-  scopeNotice,
-} from "../parts/blocks.js";
+import { button, empty, filterField, loaded, orderButton, pageHead } from "../parts/blocks.js";
+import { NAME_A_FOLDER, scopeField, scopeNotice } from "../parts/scope.js";
 import { param } from "../route.js";
 import { content } from "./content.js";
 import { tree } from "./tree.js";

@@ -28,9 +28,13 @@ import {
   verified,
 } from "../parts/clients.js";
 import { confirm } from "../parts/dialog.js";
+import { paragraph, visible } from "../parts/text.js";
 import { href, param } from "../route.js";
 
 /** @import { View } from "../dom.js" */
+
+/** The most resources that a dialog lists by name. */
+const NAMED = 5;
 
 /**
  * @param {URLSearchParams} params
@@ -115,13 +119,31 @@ function consequenceOfClosing(client, timeout_ms) {
         "because an unreachable client may still be using them. A client with session recovery opens a new session.";
 }
 
+/**
+ * @param {string} id
+ * @returns {import("../data/poll.js").Poll<{ summary: Session, participants: Participant[] }>}
+ */
+function useSession(id) {
+  return useRoute("cluster/session", 1000, { query: { id } });
+}
+
+/** @param {number} session */
+function holdings(session) {
+  const { data, error } = useSession(String(session));
+  if (!data) return error ? "Unknown" : "Loading…";
+  const held = data.participants.filter(({ role }) => role === "holder");
+  const names = [...new Set(held.map(({ kind, path }) => visible(`${path} (${kind})`)))];
+  const more = names.length > NAMED ? [`and ${count(names.length - NAMED)} more`] : [];
+  return paragraph([...names.slice(0, NAMED), ...more].join("\n") || "Nothing");
+}
+
 /** @param {Session} session */
 function endButton({ session, client, timeout_ms, ending, own }) {
   if (ending || own) return null;
   const ask = () =>
     confirm({
       title: `Close session ${session}?`,
-      subject: clientFacts(client),
+      subject: [...clientFacts(client), ["Holds", () => holdings(session)]],
       consequence: consequenceOfClosing(client, timeout_ms),
       verb: "Close session",
       dismissal: "Keep session",
@@ -139,9 +161,7 @@ function endButton({ session, client, timeout_ms, ending, own }) {
  * @returns {View}
  */
 function details(id) {
-  /** @type {import("../data/poll.js").Poll<{ summary: Session, participants: Participant[] }>} */
-  const poll = useRoute("cluster/session", 1000, { query: { id } });
-  const body = loaded(poll, ({ summary, participants }) => {
+  const body = loaded(useSession(id), ({ summary, participants }) => {
     const activity = facts([
       ["Age", duration(summary.age_ms, summary.age_is_lower_bound)],
       ["Timeout", duration(summary.timeout_ms)],

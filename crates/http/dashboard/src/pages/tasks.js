@@ -5,23 +5,10 @@ import { findResource } from "../data/catalog.js";
 import { usePoll, useRoute } from "../data/poll.js";
 import { h } from "../dom.js";
 import { count, counted } from "../format.js";
-import { useState } from "../live.js";
-import {
-  button,
-  card,
-  empty,
-  filterField,
-  loaded,
-  NAME_A_FOLDER,
-  notice,
-  pageHead,
-  pages,
-  scopeField,
-  scopeNotice,
-  table,
-} from "../parts/blocks.js";
+import { button, card, empty, filterField, loaded, notice, pageHead, pages, table } from "../parts/blocks.js";
+import { NAME_A_FOLDER, scopeField, scopeNotice } from "../parts/scope.js";
 import { paragraph, text, visible } from "../parts/text.js";
-import { folder, fullPath, here } from "../route.js";
+import { fullPath, here, param, replace } from "../route.js";
 import { askToDiscardAll, askToPause, askToResume, askToReviveAll } from "./queue_actions.js";
 import { queueList, useQueueRows, useQueues } from "./queue_list.js";
 import { clockTime, moment, taskItem } from "./task.js";
@@ -38,11 +25,10 @@ const PAGE = 25;
 export function tasks(params) {
   const poll = useQueues();
   const rows = useQueueRows(poll.data?.queues ?? []);
-  const state = useState(`queues ${folder()}`, { first: /** @type {string | undefined} */ (undefined) });
-  // Remember the default selection, so that a change in the order doesn't replace the queue being viewed.
-  state.first ??= rows[0]?.queue.path;
   const chosen = params.get("path");
-  const selected = chosen ? fullPath(chosen) : state.first;
+  const selected = chosen ? fullPath(chosen) : rows[0]?.queue.path;
+  // Put the default in the URL, so that a link, a reload or a change in the order shows the same queue.
+  if (!chosen && selected) replace({ path: selected });
   const isPartial = poll.data?.queues.some(({ counts }) => !counts);
   const list = () => [
     isPartial && notice("plain", "Some queues weren't checked. If there are hundreds, enter a folder."),
@@ -63,38 +49,29 @@ export function tasks(params) {
       h(
         "div.stack",
         { key: selected ?? "" },
-        selected
-          ? queueIfAny(selected, params.get("state"))
-          : h("section.card", {}, empty("Select a queue to see its tasks.")),
+        selected ? queueIfAny(selected) : h("section.card", {}, empty("Select a queue to see its tasks.")),
       ),
     ),
   ];
 }
 
-/**
- * @param {string} path
- * @param {string | null} chosen
- */
-function queueIfAny(path, chosen) {
+/** @param {string} path */
+function queueIfAny(path) {
   // The API treats a missing queue as an empty one, which would hide a mistake in a link.
   const poll = usePoll(`queue ${path}`, 2000, (signal) => findResource(path, signal));
-  if (poll.data?.kind === "queue" && !poll.error?.isFinal) return queue(path, chosen);
+  if (poll.data?.kind === "queue" && !poll.error?.isFinal) return queue(path);
   const absent = () =>
     empty("No such queue. It may have been deleted, or removed because it was empty and unused.");
   return card(paragraph(visible(path), "mono"), null, loaded(poll, absent));
 }
 
-/**
- * @param {string} path
- * @param {string | null} chosen
- */
-function queue(path, chosen) {
+/** @param {string} path */
+function queue(path) {
   /** @type {Poll<TaskCounts>} */
   const poll = useRoute(at("tasks/counts", path), 1000);
-  const opened = useState(`state of ${path}`, { state: /** @type {string | undefined} */ (undefined) });
   const body = loaded(poll, ({ due, delayed, unreadable, in_hand, dead, paused, resumes_in_ms }) => {
-    opened.state ??= dead > 0 ? "dead" : "waiting";
-    const present = chosen ?? opened.state;
+    if (!param("state")) replace({ state: dead > 0 ? "dead" : "waiting" });
+    const present = param("state");
     /** @type {(state: string, label: string, number: number) => View} */
     const tab = (state, label, number) =>
       h(
@@ -159,7 +136,7 @@ function schedules(path) {
  * @param {string} state
  */
 function taskList(path, state) {
-  const { page, buttons } = pages({ path, state });
+  const { page, buttons } = pages();
   /** @type {Poll<{ tasks: Task[], next: string | null }>} */
   const poll = useRoute(at("tasks/list", path), 2000, {
     query: { state, page, limit: PAGE },
@@ -175,6 +152,6 @@ function taskList(path, state) {
           tasks.map((task) => taskItem(path, { ...task, id: task.id_text }, readAt)),
         )
       : empty("There are no tasks in this state."),
-    buttons(next),
+    buttons(tasks, next),
   ]);
 }

@@ -1,5 +1,6 @@
 // The resource tree. Only the visible rows are rendered, so the tree can be very large.
 
+import { kindMatcher } from "../data/kinds.js";
 import { h } from "../dom.js";
 import { bytes, count } from "../format.js";
 import { redraw, useState } from "../live.js";
@@ -160,8 +161,9 @@ class Tree {
  * @param {boolean} isBySize
  */
 function matches(catalog, wanted, isBySize) {
+  const isWantedKind = kindMatcher(wanted);
   const found = catalog.resources.filter(
-    (node) => node.folded.includes(wanted) || node.resource?.kind === wanted,
+    (node) => node.folded.includes(wanted) || isWantedKind(node.resource?.kind ?? ""),
   );
   return isBySize ? found.sort((a, b) => (b.resource?.bytes ?? 0) - (a.resource?.bytes ?? 0)) : found;
 }

@@ -5,7 +5,7 @@ import { parse } from "../data/json.js";
 import { Stream } from "../data/stream.js";
 import { h } from "../dom.js";
 import { use, useState } from "../live.js";
-import { button, empty, facts, liveCard } from "../parts/blocks.js";
+import { button, empty, facts, liveCard, loading } from "../parts/blocks.js";
 import { confirm, explain, report } from "../parts/dialog.js";
 import { Editor, editExisting } from "../parts/editor.js";
 import { jsonBlock, paragraph, visible } from "../parts/text.js";
@@ -35,7 +35,7 @@ function useLatest(noun, path) {
 /** @param {RawJson | null | undefined} json */
 function shown(json) {
   if (json) return h("div.padded", {}, jsonBlock(json));
-  return empty(json === null ? "No value is set." : "Loading…");
+  return json === null ? empty("No value is set.") : loading();
 }
 
 /** @param {string} path */
@@ -63,7 +63,7 @@ export function leaderView(path) {
   /** @type {Record<"session" | "token" | "data", RawJson> | null} */
   const leader = json ? parse(json, ["session", "token", "data"]) : null;
   if (!leader)
-    return liveCard("Elected leader", stream, null, empty(json ? "No leader is elected." : "Loading…"));
+    return liveCard("Elected leader", stream, null, json ? empty("No leader is elected.") : loading());
   const { session, token, data } = leader;
   return liveCard("Elected leader", stream, null, [
     facts([
@@ -81,13 +81,14 @@ export function leaderView(path) {
  * @param {string} path
  */
 async function askToEdit(path) {
-  const route = at("values/value", path);
+  const place = location.hash;
   try {
-    const response = await send(route, {});
+    const response = await send(at("values/value", path), {});
     const version = /\d+/.exec(response.headers.get("etag") ?? "")?.[0];
     if (!version)
       throw Problem.notDone("the value can't be edited safely, because a proxy removed its ETag header");
-    const { form, request } = editExisting((await response.text()).trim());
+    const { form, doubts, request } = editExisting((await response.text()).trim());
+    if (location.hash !== place) return;
     confirm({
       title: "Edit value",
       subject: [
@@ -95,13 +96,16 @@ async function askToEdit(path) {
         ["Version", version],
       ],
       form,
+      doubts,
       consequence: EDIT_ADVICE,
       verb: "Save",
       tone: "primary",
-      run: async () => {
+      run: async (writer) => {
         const { body, query } = request();
         await writeIf(
-          route,
+          writer,
+          "values/value",
+          path,
           { method: "PUT", query: { ...query, keep_ttl: "true" }, body, version },
           changedMeanwhile("value"),
         );
@@ -123,9 +127,9 @@ function askToSet(path) {
     consequence: "Applications see the new value immediately, so use the type that they expect.",
     verb: "Save",
     tone: "primary",
-    run: async () => {
+    run: async (writer) => {
       const options = { method: "PUT", body: editor.json(), version: null };
-      await writeIf(at("values/value", path), options, changedMeanwhile("value"));
+      await writeIf(writer, "values/value", path, options, changedMeanwhile("value"));
       return "Value saved.";
     },
   });
@@ -148,11 +152,11 @@ function askToEditCounter(path, current) {
     consequence: "If applications take IDs from this counter, lowering it makes them reuse those IDs.",
     verb: "Save",
     tone: "primary",
-    run: async () => {
+    run: async (writer) => {
       const body = editor.text.trim();
       if (!/^-?(0|[1-9]\d*)$/.test(body)) throw Problem.notDone("the value of a counter must be an integer");
       const options = { method: "PUT", query: { if_equals: current }, body };
-      await writeIf(at("numbers/value", path), options, changedMeanwhile("counter"));
+      await writeIf(writer, "numbers/value", path, options, changedMeanwhile("counter"));
       return "Counter saved.";
     },
   });

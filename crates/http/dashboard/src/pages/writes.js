@@ -1,6 +1,7 @@
 // The requests that map entries and values have in common.
 
-import { call, Problem } from "../data/api.js";
+import { at, call, Problem } from "../data/api.js";
+import { checkExists } from "../data/catalog.js";
 
 /** @import { Options, Query } from "../data/api.js" */
 
@@ -29,16 +30,23 @@ export async function timeToLive(route, query, ifMissing) {
 }
 
 /**
- * Sends a conditional write, and explains a failed condition with `conflict`.
+ * Sends a conditional write to an existing resource, and explains a failed condition with `conflict`.
+ * @param {import("../data/writer.js").Writer} writer
  * @param {string} route
+ * @param {string} path
  * @param {Options} options
  * @param {string} conflict
  */
-export async function writeIf(route, options, conflict) {
+export async function writeIf(writer, route, path, options, conflict) {
+  // Some conditions also hold in a new resource, such as that a key is absent or a counter is 0.
+  await checkExists(path);
   try {
-    await call(route, options);
+    await writer.send(at(route, path), options);
   } catch (error) {
-    throw error instanceof Problem && error.code === "condition-failed" ? Problem.notDone(conflict) : error;
+    if (!(error instanceof Problem) || error.code !== "condition-failed") throw error;
+    const ownChange =
+      "this attempt changed nothing, because the data has changed since you opened this dialog";
+    throw Problem.notDone(writer.isInDoubt ? ownChange : conflict);
   }
 }
 

@@ -1,15 +1,20 @@
 // The components that the pages are built from.
 
+import { useHasNoLeader } from "../data/cluster.js";
+import { refreshAll } from "../data/poll.js";
 import { h } from "../dom.js";
 import { count, duration, sentence } from "../format.js";
 import { redraw } from "../live.js";
-import { folder, fullPath, go, here, param, replace, route } from "../route.js";
-import { message, visible } from "./text.js";
+import { go, param, replace, route } from "../route.js";
+import { message } from "./text.js";
 
 /** @import { View } from "../dom.js" */
 
 /** The number of rows that a list shows initially, and that each "Show more" click adds. */
 const ROWS = 100;
+/** Without a leader, requests only time out, so this explains more than their errors do. */
+export const NO_LEADER =
+  "No leader is available. The cluster can't respond until a majority of its voters can reach each other.";
 
 /** @type {(title: string, summary: View, ...tools: View[]) => View} */
 export const pageHead = (title, summary, ...tools) =>
@@ -33,11 +38,18 @@ export const card = (title, aside, ...content) =>
  */
 export function liveCard(title, { state, error }, tools, body) {
   const tone = { live: "good", connecting: "plain", suspended: "warn", ended: "bad" }[state];
-  const reason = state === "suspended" ? "the server lost its connection to the leader" : error?.message;
+  const cause = state === "suspended" ? "the server lost its connection to the leader" : error?.message;
+  const reason = cause && useHasNoLeader() ? NO_LEADER : cause;
   return card(
     title,
     [tools, badge(state === "ended" ? "disconnected" : state, tone)],
-    reason && notice("warn", h("strong", {}, "Live updates stopped. "), message(sentence(reason))),
+    reason &&
+      notice(
+        "warn",
+        h("strong", {}, "Live updates stopped. "),
+        message(sentence(reason)),
+        state === "ended" && retryButton(),
+      ),
     h("div", { class: reason && "stale" }, body),
   );
 }
@@ -83,6 +95,16 @@ export function button(label, action, { obstacle, tone, name, key, pressed } = {
   return h("button", { type: "button", key, onclick, title: obstacle, "data-tone": tone, ...aria }, label);
 }
 
+/** Returns a button that repeats the page's rejected requests, which a new permission may allow. */
+function retryButton() {
+  return [" ", button("Try again", refreshAll)];
+}
+
+/** Returns the placeholder for data that hasn't arrived yet. */
+export function loading() {
+  return useHasNoLeader() ? notice("warn", NO_LEADER) : empty("Loading…");
+}
+
 /**
  * Returns a search field that stores its text in a parameter as the user types.
  * @param {string} label
@@ -109,23 +131,6 @@ export function filterField(label, name = "filter", resets = {}) {
 export function orderButton(label, order) {
   const pressed = param("order") === order;
   return button(label, () => replace({ order: pressed ? null : order }), { pressed });
-}
-
-/** Returns a reminder that the page leaves out everything outside the folder. */
-export function scopeNotice() {
-  const link = h("a", { href: here({ folder: null }) }, "Show all folders");
-  const name = h("bdi.mono", { dir: "ltr" }, visible(folder()));
-  return folder() !== "/" && notice("accent", "This page only shows the folder ", name, ". ", link);
-}
-
-/** Returns the field in which the user chooses the folder that the pages show. */
-export function scopeField() {
-  /** @param {{ target: HTMLInputElement }} event */
-  const onchange = ({ target }) => {
-    const wanted = fullPath(target.value.trim());
-    go({ folder: wanted === "/" ? null : wanted });
-  };
-  return h("label.scope", {}, "Folder", h("input.mono", { value: folder(), spellcheck: "false", onchange }));
 }
 
 /**
@@ -174,24 +179,27 @@ export function firstRows(rows, view, least = 0) {
 /**
  * Returns the current page cursor for a paginated API list, and a function that renders the paging buttons.
  * The API can't page backward, so the URL has the cursor of each page up to the current one.
- * @param {import("../route.js").Params} list the parameters that identify the list, if the URL may lack them
  */
-export function pages(list = {}) {
+export function pages() {
   const cursors = route().params.getAll("after");
-  /** @type {(next: string | null | undefined) => View} */
-  const buttons = (next) =>
-    (Boolean(next) || cursors.length > 0) &&
-    h(
+  const previous = { after: cursors.slice(0, -1) };
+  /** @type {(rows: unknown[], next: string | null) => View} */
+  const buttons = (rows, next) => {
+    // If this page's rows were removed, earlier pages may still have some.
+    if (rows.length === 0 && !next && cursors.length > 0) replace(previous);
+    if (!next && cursors.length === 0) return null;
+    return h(
       "footer",
       {},
       `Page ${cursors.length + 1}`,
-      button("Previous", () => go({ ...list, after: cursors.slice(0, -1) }), {
+      button("Previous", () => go(previous), {
         obstacle: cursors.length === 0 && "This is the first page.",
       }),
-      button("Next", () => go({ ...list, after: [...cursors, next ?? ""] }), {
+      button("Next", () => go({ after: [...cursors, next ?? ""] }), {
         obstacle: !next && "This is the last page.",
       }),
     );
+  };
   return { page: cursors.at(-1), buttons };
 }
 
@@ -206,12 +214,12 @@ export function pages(list = {}) {
 export function loaded(poll, view, ifForbidden = null) {
   const { data, error } = poll;
   if (data === undefined || error?.isFinal) {
-    if (!error) return empty("Loading…");
+    if (!error || (!error.isFinal && useHasNoLeader())) return loading();
     return notice(
       error.isFinal ? "plain" : "warn",
       message(sentence(error.message)),
       " ",
-      error.status === 403 && ifForbidden,
+      error.status === 403 && [ifForbidden, retryButton()],
     );
   }
   return [staleNotice(poll), h("div.loaded", { class: poll.isStale && "stale" }, view(data))];
@@ -222,9 +230,8 @@ export function loaded(poll, view, ifForbidden = null) {
  * @param {Pick<import("../data/poll.js").Poll<unknown>, "isStale" | "error" | "loadedAt">} poll
  */
 export function staleNotice({ isStale, error, loadedAt }) {
-  const reason = message(sentence(error?.message ?? "the cluster is responding slowly"));
+  const cause = useHasNoLeader() ? NO_LEADER : (error?.message ?? "the cluster is responding slowly");
+  const reason = message(sentence(cause));
   const age = duration(performance.now() - loadedAt);
   return isStale && notice("warn", h("strong", {}, `Last updated ${age} ago. `), reason);
 }
-
-export const NAME_A_FOLDER = "In the Folder field above, enter a path that you have permission to read.";

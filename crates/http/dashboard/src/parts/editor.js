@@ -2,6 +2,7 @@
 
 import { Problem } from "../data/api.js";
 import { indented, stringIn } from "../data/json.js";
+import { shapeDifferences } from "../data/shape.js";
 import { h } from "../dom.js";
 import { redraw } from "../live.js";
 import { button } from "./blocks.js";
@@ -88,6 +89,7 @@ export class Editor {
 /**
  * Returns the form for editing an existing value, and the part of the request that the form determines.
  * Unless the user opts out, the server keeps the value's types and rejects an edit that doesn't fit them.
+ * The dialog asks about the changes that may fit, such as a missing field.
  * @param {RawJson} json
  */
 export function editExisting(json) {
@@ -104,6 +106,12 @@ export function editExisting(json) {
       editor.view(allowsOtherTypes),
       h("label.beside.small", {}, h("input", { type: "checkbox", onchange }), "Allow the type to change"),
     ],
+    doubts: () =>
+      allowsOtherTypes
+        ? []
+        : shapeDifferences(editor.json(), [json], "the value").flatMap(({ text, isType }) =>
+            isType ? [] : text,
+          ),
     request: () => ({ body: editor.json(), query: { keep_types: String(!allowsOtherTypes) } }),
   };
 }

@@ -169,6 +169,7 @@ export function signIn() {
       "div.tools",
       {},
       h("button", { "data-tone": "primary" }, "Sign in"),
+      access.token && access.refusal && button("Try again", () => location.reload()),
       button("Continue without a token", () => changeToken(null), { tone: "quiet" }),
     ),
     h("p.muted.small", {}, "Your browser keeps the token until you close this tab."),

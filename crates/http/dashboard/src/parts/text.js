@@ -4,6 +4,7 @@
 import { indented, stringIn } from "../data/json.js";
 import { h } from "../dom.js";
 import { count } from "../format.js";
+import { redraw, useState } from "../live.js";
 
 /**
  * Matches control, bidirectional and zero-width characters, except the two joiners that some scripts need.
@@ -51,14 +52,29 @@ export function paragraph(raw, classes = "", most = 2000) {
 }
 
 /**
- * Shows indented JSON, or the plain text of a string that has several lines.
+ * Shows indented JSON, or the plain text of a string that has several lines. Long text is cut short until
+ * the user asks for all of it.
  * @param {RawJson} json
  */
 export function jsonBlock(json) {
   const most = 20_000;
+  /** @param {import("../dom.js").View} content */
+  const block = (content) => h("pre.json", { tabindex: 0 }, content);
   const string = stringIn(json);
-  const shown = string?.includes("\n") ? string : json.length > most ? json : indented(json);
-  return h("pre.json", { tabindex: 0 }, paragraph(shown, "", most));
+  const lines = string?.includes("\n") ? string : undefined;
+  const whole = () => paragraph(lines ?? indented(json), "", Infinity);
+  if (json.length <= most) return block(whole());
+  // Keep the formatted text, because formatting a megabyte for every redraw would slow down the page.
+  const kept = useState(`whole ${json.length} ${json.slice(0, 1000)}`, { json: "", text: paragraph("") });
+  const onclick = () => {
+    Object.assign(kept, { json, text: whole() });
+    redraw();
+  };
+  if (kept.json === json) return [block(kept.text)];
+  return [
+    block(paragraph(lines ?? json, "", most)),
+    h("button", { type: "button", "data-tone": "link", onclick }, "Show all"),
+  ];
 }
 
 /**
