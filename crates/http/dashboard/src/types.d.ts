@@ -121,6 +121,30 @@ interface Task {
   data: RawJson;
 }
 
+interface TaskStatus {
+  state: string | null;
+  outcome: string;
+  attempts: number;
+  progress?: RawJson;
+  result?: RawJson;
+  no_result?: string;
+  undo: { done: boolean; attempts: number; error: string | null } | null;
+}
+
+interface TaskStep {
+  name: string;
+  key: string;
+  sleep: boolean;
+  finished: boolean;
+  output?: RawJson;
+}
+
+interface TaskGroup {
+  name: string;
+  running: number;
+  waiting: number;
+}
+
 interface TaskCounts
   extends Record<"due" | "delayed" | "unreadable" | "in_hand" | "dead" | "longest_wait_ms", number> {
   paused: boolean;
@@ -138,6 +162,27 @@ interface TaskSchedule {
   times: string;
   last_tick_ms: number | null;
   next_tick_ms?: number | null;
+}
+
+interface JournalStatus {
+  retention: { max_age_ms: number; max_bytes: number; when_full: string };
+  items: number;
+  bytes: number;
+  readers: JournalReader[];
+}
+
+interface JournalReader {
+  name: string;
+  position: string;
+  lag: number;
+  lag_ms: number;
+  has_missed: boolean;
+}
+
+interface JournalItem {
+  position: string;
+  age_ms: number;
+  value: RawJson;
 }
 
 interface GroupMember {

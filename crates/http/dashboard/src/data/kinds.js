@@ -4,6 +4,7 @@
 const OTHER_NAMES = new Map([
   ["long", ["counter", "number"]],
   ["queue", ["task queue"]],
+  ["journal", ["stream"]],
   ["ids", ["ID generator"]],
   ["bus", ["message bus"]],
   ["rate-limiter", ["limiter", "rate limit"]],

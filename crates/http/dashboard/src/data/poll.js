@@ -47,6 +47,11 @@ export class Poll {
     this.#run(load, restraint);
   }
 
+  /** When the data arrived, in Unix milliseconds. */
+  get readAt() {
+    return Date.now() - (performance.now() - this.loadedAt);
+  }
+
   get isLoading() {
     return this.#openSince !== undefined;
   }

@@ -26,6 +26,7 @@ import { jsonCell, keyCell, message, paragraph, visible } from "../parts/text.js
 import { go, href, param } from "../route.js";
 import { entryActions, ttlButton } from "./entries.js";
 import { groupView, shardsView } from "./groups.js";
+import { journalView } from "./journal.js";
 import { useEntries } from "./key_filter.js";
 import { askToAdd } from "./new_entry.js";
 import { counterView, leaderView, valueView } from "./variables.js";
@@ -44,6 +45,7 @@ const VIEWS = new Map([
   ["long", counterView],
   ["election", (path) => [leaderView(path), participantView(path)]],
   ["topic", topicView],
+  ["journal", journalView],
   ["group", (path) => [groupView(path), participantView(path)]],
   ["shards", shardsView],
   ["rate-limiter", limiterView],

@@ -45,7 +45,7 @@ async function reviveAll(path) {
   if (skipped <= 0) return result;
   const report =
     `${result} ${counted(skipped, "task is", "tasks are")} still dead, because a waiting or running task ` +
-    "has the same deduplication key.";
+    "has the same deduplication key, or an undo handler has started.";
   if (revived === 0) throw Problem.notDone(report);
   return report;
 }
@@ -155,7 +155,7 @@ export function askToReviveAll(path, dead) {
     title: `Revive ${counted(dead, "dead task")}?`,
     subject: subject(path),
     consequence:
-      "The tasks go back into the queue with their attempts reset. A task stays dead if another task has the same deduplication key.",
+      "The tasks go back into the queue with their attempts reset. A task stays dead if another task has the same deduplication key, or if its undo handler has started.",
     verb: "Revive all",
     tone: "primary",
     run: () => reviveAll(path),
@@ -171,9 +171,46 @@ export function askToDiscardAll(path, dead) {
     title: `Discard ${counted(dead, "dead task")}?`,
     subject: subject(path),
     consequence:
-      "This permanently deletes all dead tasks, including any that failed after you opened this dialog.",
+      "This permanently deletes all dead tasks, including any that failed after you opened this dialog. Tasks that still need undoing are kept.",
     verb: "Discard all",
     run: async () => `Discarded ${counted(await postForAll("discard", path), "task")}.`,
+  });
+}
+
+/**
+ * @param {string} path
+ * @param {string} id
+ */
+export function askToSkipUndo(path, id) {
+  confirm({
+    title: `Skip undoing task ${id}?`,
+    subject: subject(path),
+    consequence: "The undo handler won't run again for this task, so you must undo its steps yourself.",
+    verb: "Skip undo",
+    run: post("skip-undo", path, { id }, `Task ${id} won't be undone.`),
+  });
+}
+
+/**
+ * @param {string} path
+ * @param {TaskGroup} group
+ */
+export function askToCancelGroup(path, { name, waiting }) {
+  confirm({
+    title: `Cancel ${counted(waiting, "waiting task")}?`,
+    subject: [...subject(path), ["Group", paragraph(visible(name), "mono")]],
+    consequence:
+      "This permanently removes all of the group's waiting tasks, including any that were submitted after " +
+      "you opened this dialog. Tasks in progress keep running.",
+    verb: "Cancel tasks",
+    dismissal: "Keep tasks",
+    run: async () => {
+      const { canceled } = await call(at("tasks/cancel-group", path), {
+        method: "POST",
+        query: { group: name },
+      });
+      return `Canceled ${counted(canceled, "task")}.`;
+    },
   });
 }
 

@@ -113,7 +113,7 @@ export function queueList(rows, selected) {
       "a",
       {
         key: path,
-        href: here({ path, state: null, after: null }),
+        href: here({ path, state: null, after: null, task: null }),
         "aria-current": path === selected && "true",
         drawn: path === selected && reveal,
       },

@@ -1,45 +1,18 @@
 // Shows one task in a list, with its options, timestamps, payload and errors.
 
 import { h } from "../dom.js";
-import { counted, dateAndTime, duration } from "../format.js";
-import { useState } from "../live.js";
+import { counted } from "../format.js";
 import { badge, button, facts } from "../parts/blocks.js";
 import { jsonCell, text } from "../parts/text.js";
+import { moment } from "../parts/time.js";
 import { errorText } from "../parts/trace.js";
+import { here } from "../route.js";
 import { askToAbort, askToCancel, askToDiscard, askToRevive, askToRunNow } from "./queue_actions.js";
 
 /** @import { View } from "../dom.js" */
 
-/** Response times vary, so a displayed time is only updated if a new estimate differs by more than this. */
-const JITTER_MS = 2500;
-
-/**
- * Shows an absolute time along with the time relative to now. The API only reports relative times, so the
- * absolute time is an estimate.
- * @param {string} key
- * @param {number} estimate in Unix milliseconds
- * @returns {View}
- */
-export function moment(key, estimate) {
-  const shown = useState(`moment ${key}`, { time: estimate });
-  if (Math.abs(shown.time - estimate) > JITTER_MS) shown.time = estimate;
-  return clockTime(shown.time);
-}
-
-/**
- * @param {number} time in Unix milliseconds
- * @returns {View}
- */
-export function clockTime(time) {
-  const date = new Date(time);
-  if (Number.isNaN(date.getTime())) return "In the distant future";
-  const ahead = time - Date.now();
-  const distance = ahead > 0 ? `in ${duration(ahead)}` : `${duration(-ahead)} ago`;
-  return [
-    h("time", { datetime: date.toISOString(), title: date.toString() }, dateAndTime(date)),
-    h("span.muted.distance", {}, ` (${distance})`),
-  ];
-}
+/** The fields of a task to leave as JSON. `id` comes first, so a header named `data` isn't taken for one. */
+export const TASK_FIELDS = ["id", "data"];
 
 /**
  * @param {Task} task
@@ -61,11 +34,15 @@ function taskFacts({ id, key, group, priority, attempts, age_ms, delay_ms, runni
 
 /**
  * @param {string} path
- * @param {Task} task
+ * @param {Task} listed
  * @param {number} readAt when the task was read, in Unix milliseconds
+ * @param {TaskStatus | null} [status] if it is known, hides the actions that the queue would reject
  */
-export function taskItem(path, task, readAt) {
+export function taskItem(path, listed, readAt, status) {
+  const task = { ...listed, id: listed.id_text };
   const { id, state } = task;
+  const canRevive = status?.outcome !== "removed" && !status?.undo?.attempts;
+  const canDiscard = status?.undo?.done !== false;
   const [last, ...earlier] = task.errors.toReversed().map(({ attempt, age_ms, text }, index) => {
     const time = moment(`${id} error ${index}`, readAt - age_ms);
     return h("div.error", {}, h("p.small", {}, `Attempt ${attempt} · `, time), errorText(text));
@@ -77,7 +54,7 @@ export function taskItem(path, task, readAt) {
     h(
       "div.beside",
       {},
-      h("strong", {}, `Task ${id}`),
+      h("strong", {}, h("a", { href: here({ task: id }) }, `Task ${id}`)),
       task.unreadable && badge("a worker couldn't decode it", "warn"),
       task.aborted && badge("canceled, waiting for its worker to stop", "warn"),
       state === "waiting" &&
@@ -86,8 +63,8 @@ export function taskItem(path, task, readAt) {
       state === "in-hand" && button("Cancel", () => askToAbort(path, task), { name: `Cancel task ${id}` }),
       state === "waiting" && button("Cancel", () => askToCancel(path, task), { name: `Cancel task ${id}` }),
       state === "dead" && [
-        button("Revive", () => askToRevive(path, task), { name: `Revive task ${id}` }),
-        button("Discard", () => askToDiscard(path, task), { name: `Discard task ${id}` }),
+        canRevive && button("Revive", () => askToRevive(path, task), { name: `Revive task ${id}` }),
+        canDiscard && button("Discard", () => askToDiscard(path, task), { name: `Discard task ${id}` }),
       ],
     ),
     jsonCell(task.data),

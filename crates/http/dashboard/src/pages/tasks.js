@@ -8,10 +8,13 @@ import { count, counted } from "../format.js";
 import { button, card, empty, filterField, loaded, notice, pageHead, pages, table } from "../parts/blocks.js";
 import { NAME_A_FOLDER, scopeField, scopeNotice } from "../parts/scope.js";
 import { paragraph, text, visible } from "../parts/text.js";
-import { fullPath, here, param, replace } from "../route.js";
+import { clockTime, moment } from "../parts/time.js";
+import { fullPath, go, here, param, replace } from "../route.js";
 import { askToDiscardAll, askToPause, askToResume, askToReviveAll } from "./queue_actions.js";
 import { queueList, useQueueRows, useQueues } from "./queue_list.js";
-import { clockTime, moment, taskItem } from "./task.js";
+import { TASK_FIELDS, taskItem } from "./task.js";
+import { taskDetails } from "./task_details.js";
+import { groupList } from "./task_groups.js";
 
 /** @import { View } from "../dom.js" */
 /** @import { Poll } from "../data/poll.js" */
@@ -59,7 +62,8 @@ export function tasks(params) {
 function queueIfAny(path) {
   // The API treats a missing queue as an empty one, which would hide a mistake in a link.
   const poll = usePoll(`queue ${path}`, 2000, (signal) => findResource(path, signal));
-  if (poll.data?.kind === "queue" && !poll.error?.isFinal) return queue(path);
+  if (poll.data?.kind === "queue" && !poll.error?.isFinal)
+    return param("task") ? h("div.stack", {}, taskDetails(path, param("task"))) : queue(path);
   const absent = () =>
     empty("No such queue. It may have been deleted, or removed because it was empty and unused.");
   return card(paragraph(visible(path), "mono"), null, loaded(poll, absent));
@@ -72,21 +76,25 @@ function queue(path) {
   const body = loaded(poll, ({ due, delayed, unreadable, in_hand, dead, paused, resumes_in_ms }) => {
     if (!param("state")) replace({ state: dead > 0 ? "dead" : "waiting" });
     const present = param("state");
-    /** @type {(state: string, label: string, number: number) => View} */
+    /** @type {(state: string, label: string, number?: number) => View} */
     const tab = (state, label, number) =>
       h(
         "a",
         { href: here({ path, state, after: null }), "aria-current": state === present && "true" },
         label,
-        h("strong", {}, count(number)),
+        number !== undefined && h("strong", {}, count(number)),
       );
     const tabs = [
       tab("waiting", "Waiting", due + delayed + unreadable),
       tab("in-hand", "In progress", in_hand),
       tab("dead", "Dead", dead),
+      tab("groups", "Groups"),
     ];
-    const readAt = Date.now() - (performance.now() - poll.loadedAt);
-    const end = resumes_in_ms !== null && [" It resumes on ", moment("resumes", readAt + resumes_in_ms), "."];
+    const end = resumes_in_ms !== null && [
+      " It resumes on ",
+      moment("resumes", poll.readAt + resumes_in_ms),
+      ".",
+    ];
     return [
       paused && notice("warn", "This queue is paused, so workers aren't receiving tasks.", end),
       h("nav.tabs", { "aria-label": "States" }, tabs),
@@ -98,13 +106,31 @@ function queue(path) {
           button("Revive all", () => askToReviveAll(path, dead)),
           button("Discard all", () => askToDiscardAll(path, dead)),
         ),
-      taskList(path, present),
+      present === "groups" ? groupList(path) : taskList(path, present),
     ];
   });
   const isPaused = poll.data?.paused ?? false;
   const toggle =
     poll.data && button(isPaused ? "Resume" : "Pause", () => (isPaused ? askToResume : askToPause)(path));
-  return [card(paragraph(visible(path), "mono"), toggle, body), schedules(path)];
+  return [card(paragraph(visible(path), "mono"), [taskFinder(), toggle], body), schedules(path)];
+}
+
+/** Returns a field that opens a task's page. That is the only way to find a task that has left the queue. */
+function taskFinder() {
+  /** @param {SubmitEvent & { target: HTMLFormElement }} event */
+  const onsubmit = (event) => {
+    event.preventDefault();
+    go({ task: String(new FormData(event.target).get("id")).trim() });
+  };
+  const label = "Find a task by ID";
+  const field = {
+    name: "id",
+    placeholder: label,
+    "aria-label": label,
+    inputmode: "numeric",
+    autocomplete: "off",
+  };
+  return h("form.finder", { onsubmit }, h("input", field));
 }
 
 /** @param {string} path */
@@ -140,16 +166,14 @@ function taskList(path, state) {
   /** @type {Poll<{ tasks: Task[], next: string | null }>} */
   const poll = useRoute(at("tasks/list", path), 2000, {
     query: { state, page, limit: PAGE },
-    // `id` comes first, so it keeps a header named `data` from being taken for the task's data.
-    raw: ["id", "data"],
+    raw: TASK_FIELDS,
   });
-  const readAt = Date.now() - (performance.now() - poll.loadedAt);
   return loaded(poll, ({ tasks, next }) => [
     tasks.length > 0
       ? h(
           "ul.tasks",
           {},
-          tasks.map((task) => taskItem(path, { ...task, id: task.id_text }, readAt)),
+          tasks.map((task) => taskItem(path, task, poll.readAt)),
         )
       : empty("There are no tasks in this state."),
     buttons(tasks, next),

@@ -19,7 +19,7 @@ function moveTo(wanted) {
   const change = { folder: wanted === "/" ? null : wanted };
   return isBelow(fullPath(param("path")), wanted)
     ? change
-    : { ...change, path: null, state: null, after: null };
+    : { ...change, path: null, state: null, after: null, task: null };
 }
 
 /** @param {string} path */
