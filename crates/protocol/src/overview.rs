@@ -316,15 +316,15 @@ impl<T: Serialize + DeserializeOwned, P: Serialize + DeserializeOwned> Page<T, P
 
 /// What a client has permission to see.
 ///
-/// It is encoded as an empty [`Page`] of sessions, followed by the folders. A 0.2.0 server sends only the page,
-/// and a 0.2.0 client reads only the page.
+/// It is encoded as an empty [`Page`] of sessions, followed by the folders. A 0.2.0 server sends only the
+/// page, and a 0.2.0 client reads only the page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Visibility {
     /// Whether the client may see the sessions of all other clients.
     pub sees_all_sessions: bool,
-    /// Up to [`Visibility::MAX_FOLDERS`] paths at and below which the client may read, in sorted order. None of
-    /// them is below another. The list is empty if the server is too old to send it.
+    /// Up to [`Visibility::MAX_FOLDERS`] paths at and below which the client may read, in sorted order. None
+    /// of them is below another. The list is empty if the server is too old to send it.
     pub folders: Vec<String>,
 }
 

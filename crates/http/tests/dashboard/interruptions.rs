@@ -39,6 +39,20 @@ async fn a_write_whose_response_was_lost_takes_effect_once() {
     browser.until("shows('Your earlier attempt may have taken effect.') && !shows('another client')").await;
     assert_eq!(counter.get().await.unwrap(), 3);
 
+    // If the cluster has no space for the idempotency key, the write goes without one.
+    let reject_keys = "const real = fetch; window.fetch = async (url, options) => { \
+        if (!options.headers.has('idempotency-key')) return real(url, options); \
+        window.fetch = real; \
+        const init = { status: 429, headers: { 'content-type': 'application/problem+json' } }; \
+        return Response.json({ status: 429, code: 'limit', detail: 'full' }, init); }";
+    browser.press(ESCAPE).await;
+    browser.until("$('pre').textContent === '3'").await;
+    browser.choose("Edit").await;
+    browser.fill("Value", "5").await;
+    browser.run(reject_keys).await;
+    browser.press(ENTER).await;
+    browser.until("!$('dialog') && $('pre').textContent === '5'").await;
+
     // Canceling a running task twice would let the next task start while the worker is still running.
     let tasks: DistributedTaskQueue<u8> = atomix.get("/mail").await.unwrap();
     tasks.submit(&1).await.unwrap();

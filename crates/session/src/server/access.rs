@@ -27,8 +27,8 @@ pub trait Access {
         None
     }
 
-    /// Returns the first `most` paths at and below which `client` may read, in sorted order. Omits any path that
-    /// is below another one.
+    /// Returns the first `most` paths at and below which `client` may read, in sorted order. Omits any path
+    /// that is below another one.
     fn folders_of(&self, _client: &str, _most: usize) -> Vec<String> {
         Vec::new()
     }

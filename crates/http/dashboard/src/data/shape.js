@@ -1,7 +1,7 @@
 // Finds the ways in which new JSON differs in shape from stored JSON.
 //
-// The cluster doesn't know an application's types. For example, it can't tell an optional field from a required
-// one, so only the user can decide whether the application can read a value with a different shape.
+// The cluster doesn't know an application's types. For example, it can't tell an optional field from a
+// required one, so only the user can decide whether the application can read a different shape.
 
 import { withNumbersAsKinds } from "./json.js";
 

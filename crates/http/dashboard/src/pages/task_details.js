@@ -96,7 +96,7 @@ function result({ result, no_result = "" }) {
  */
 function undoing(path, id, { done, attempts, error }) {
   const tools = done
-    ? badge("finished", "good")
+    ? badge("finished or skipped")
     : [badge("unfinished", "warn"), button("Skip undo", () => askToSkipUndo(path, id))];
   const history = `The queue's undo handler has made ${counted(attempts, "attempt")}.`;
   return card(

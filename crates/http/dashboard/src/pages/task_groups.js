@@ -10,7 +10,11 @@ import { askToCancelGroup } from "./queue_actions.js";
 
 /** @import { Poll } from "../data/poll.js" */
 
-const PAGE = 50;
+/** The API lists groups in an arbitrary order, so only a page can be sorted. Most queues fit in one. */
+const PAGE = 200;
+
+/** @type {(a: TaskGroup, b: TaskGroup) => number} */
+const byName = (a, b) => a.name.localeCompare(b.name, "en");
 
 /** @param {string} path */
 export function groupList(path) {
@@ -38,7 +42,11 @@ export function groupList(path) {
   return loaded(poll, ({ groups, next }) => [
     groups.length > 0
       ? [
-          table("task-groups", ["Group", "#In progress", "#Waiting", "!Action"], groups.map(row)),
+          table(
+            "task-groups",
+            ["Group", "#In progress", "#Waiting", "!Action"],
+            groups.toSorted(byName).map(row),
+          ),
           limit && h("footer", {}, limit),
         ]
       : empty("No waiting or running task belongs to a group."),
