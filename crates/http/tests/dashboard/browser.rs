@@ -18,6 +18,11 @@ pub(super) const END: &str = "\u{e010}";
 /// An expression that is true while the page's stream is open.
 pub(super) const IS_LIVE: &str = "all('.badge').some((badge) => badge.textContent === 'live')";
 
+/// Returns an expression for the text of a table, with `,` between cells and `;` between rows.
+pub(super) fn rows(table: &str) -> String {
+    format!("all('.{table} tbody tr').map((row) => [...row.cells].map((cell) => cell.textContent)).join(';')")
+}
+
 /// A test that waits this long has hung.
 const PATIENCE: Duration = Duration::from_secs(90);
 /// Chromium reaches only loopback, and starts none of its own services. As root it can't use its sandbox.

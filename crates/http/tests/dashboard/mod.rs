@@ -8,11 +8,13 @@ mod failover;
 mod finding;
 mod host_names;
 mod interruptions;
+mod journals;
 mod layout;
 mod outages;
 mod scale;
 mod shapes;
 mod signing_in;
+mod steps;
 mod tasks;
 mod viewing;
 
