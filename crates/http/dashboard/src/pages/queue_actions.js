@@ -1,7 +1,7 @@
 // The actions that an operator can take on a queue and its tasks. Each one asks for confirmation first.
 
 import { at, call, Problem, send } from "../data/api.js";
-import { findResource } from "../data/catalog.js";
+import { checkExists } from "../data/catalog.js";
 import { h } from "../dom.js";
 import { counted, duration, parseDuration } from "../format.js";
 import { confirm } from "../parts/dialog.js";
@@ -13,9 +13,10 @@ import { errorSummary } from "../parts/trace.js";
  * @param {string} path
  * @param {import("../data/api.js").Query} query
  * @param {string} report
+ * @returns {import("../parts/dialog.js").Question["run"]}
  */
-const post = (action, path, query, report) => async () => {
-  await call(at(`tasks/${action}`, path), { method: "POST", query });
+const post = (action, path, query, report) => async (writer) => {
+  await writer.send(at(`tasks/${action}`, path), { method: "POST", query });
   return report;
 };
 
@@ -44,7 +45,7 @@ async function reviveAll(path) {
   if (skipped <= 0) return result;
   const report =
     `${result} ${counted(skipped, "task is", "tasks are")} still dead, because a waiting or running task ` +
-    "has the same deduplication key.";
+    "has the same deduplication key, or an undo handler has started.";
   if (revived === 0) throw Problem.notDone(report);
   return report;
 }
@@ -154,7 +155,7 @@ export function askToReviveAll(path, dead) {
     title: `Revive ${counted(dead, "dead task")}?`,
     subject: subject(path),
     consequence:
-      "The tasks go back into the queue with their attempts reset. A task stays dead if another task has the same deduplication key.",
+      "The tasks go back into the queue with their attempts reset. A task stays dead if another task has the same deduplication key, or if its undo handler has started.",
     verb: "Revive all",
     tone: "primary",
     run: () => reviveAll(path),
@@ -170,10 +171,62 @@ export function askToDiscardAll(path, dead) {
     title: `Discard ${counted(dead, "dead task")}?`,
     subject: subject(path),
     consequence:
-      "This permanently deletes all dead tasks, including any that failed after you opened this dialog.",
+      "This permanently deletes all dead tasks, including any that failed after you opened this dialog. Tasks that still need undoing are kept.",
     verb: "Discard all",
     run: async () => `Discarded ${counted(await postForAll("discard", path), "task")}.`,
   });
+}
+
+/**
+ * @param {string} path
+ * @param {string} id
+ */
+export function askToSkipUndo(path, id) {
+  confirm({
+    title: `Skip undoing task ${id}?`,
+    subject: subject(path),
+    consequence: "The undo handler won't run again for this task, so you must undo its steps yourself.",
+    verb: "Skip undo",
+    run: post("skip-undo", path, { id }, `Task ${id} won't be undone.`),
+  });
+}
+
+/**
+ * @param {string} path
+ * @param {TaskGroup} group
+ */
+export function askToCancelGroup(path, { name, waiting }) {
+  confirm({
+    title: `Cancel ${counted(waiting, "waiting task")}?`,
+    subject: [...subject(path), ["Group", paragraph(visible(name), "mono")]],
+    consequence:
+      "This permanently removes all of the group's waiting tasks, including any that were submitted after " +
+      "you opened this dialog. Tasks in progress keep running.",
+    verb: "Cancel tasks",
+    dismissal: "Keep tasks",
+    run: async () => {
+      const { canceled } = await call(at("tasks/cancel-group", path), {
+        method: "POST",
+        query: { group: name },
+      });
+      return `Canceled ${counted(canceled, "task")}.`;
+    },
+  });
+}
+
+/**
+ * Reports how long a queue is paused now. A pause with a duration never shortens a longer one.
+ * @param {string} path
+ * @param {number} wantedMs
+ */
+async function timedPauseReport(path, wantedMs) {
+  /** @type {TaskCounts | null} */
+  const counts = await call(at("tasks/counts", path)).catch(() => null);
+  if (!counts) return `Queue paused for at least ${duration(wantedMs)}.`;
+  const leftMs = counts.paused ? counts.resumes_in_ms : 0;
+  if (leftMs === null) return "Already paused until someone resumes it.";
+  if (leftMs > wantedMs) return `Already paused for another ${duration(leftMs)}.`;
+  return `Queue paused for ${duration(wantedMs)}.`;
 }
 
 /**
@@ -205,14 +258,13 @@ export function askToPause(path) {
     consequence:
       "Workers finish their current tasks but don't receive new ones. Producers can still submit tasks.",
     verb: "Pause",
-    run: async () => {
+    run: async (writer) => {
       const for_ms = parseDuration(length);
       if (length && !for_ms)
         throw Problem.notDone("enter a duration with a unit, such as 90s, 15m or 2h, or leave it empty");
-      // Pausing would create the queue again if it was deleted in the meantime.
-      if (!(await findResource(path))) throw Problem.notDone("the queue no longer exists");
-      await call(at("tasks/pause", path), { method: "POST", query: { for_ms } });
-      return for_ms ? `Queue paused for ${duration(for_ms)}.` : "Queue paused.";
+      await checkExists(path);
+      await writer.send(at("tasks/pause", path), { method: "POST", query: { for_ms } });
+      return for_ms ? await timedPauseReport(path, for_ms) : "Queue paused.";
     },
   });
 }

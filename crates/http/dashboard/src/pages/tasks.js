@@ -5,26 +5,16 @@ import { findResource } from "../data/catalog.js";
 import { usePoll, useRoute } from "../data/poll.js";
 import { h } from "../dom.js";
 import { count, counted } from "../format.js";
-import { useState } from "../live.js";
-import {
-  button,
-  card,
-  empty,
-  filterField,
-  loaded,
-  NAME_A_FOLDER,
-  notice,
-  pageHead,
-  pages,
-  scopeField,
-  scopeNotice,
-  table,
-} from "../parts/blocks.js";
+import { button, card, empty, filterField, loaded, notice, pageHead, pages, table } from "../parts/blocks.js";
+import { NAME_A_FOLDER, scopeField, scopeNotice } from "../parts/scope.js";
 import { paragraph, text, visible } from "../parts/text.js";
-import { folder, fullPath, here } from "../route.js";
+import { clockTime, moment } from "../parts/time.js";
+import { fullPath, go, here, param, replace } from "../route.js";
 import { askToDiscardAll, askToPause, askToResume, askToReviveAll } from "./queue_actions.js";
 import { queueList, useQueueRows, useQueues } from "./queue_list.js";
-import { clockTime, moment, taskItem } from "./task.js";
+import { TASK_FIELDS, taskItem } from "./task.js";
+import { taskDetails } from "./task_details.js";
+import { groupList } from "./task_groups.js";
 
 /** @import { View } from "../dom.js" */
 /** @import { Poll } from "../data/poll.js" */
@@ -38,11 +28,10 @@ const PAGE = 25;
 export function tasks(params) {
   const poll = useQueues();
   const rows = useQueueRows(poll.data?.queues ?? []);
-  const state = useState(`queues ${folder()}`, { first: /** @type {string | undefined} */ (undefined) });
-  // Remember the default selection, so that a change in the order doesn't replace the queue being viewed.
-  state.first ??= rows[0]?.queue.path;
   const chosen = params.get("path");
-  const selected = chosen ? fullPath(chosen) : state.first;
+  const selected = chosen ? fullPath(chosen) : rows[0]?.queue.path;
+  // Put the default in the URL, so that a link, a reload or a change in the order shows the same queue.
+  if (!chosen && selected) replace({ path: selected });
   const isPartial = poll.data?.queues.some(({ counts }) => !counts);
   const list = () => [
     isPartial && notice("plain", "Some queues weren't checked. If there are hundreds, enter a folder."),
@@ -63,53 +52,49 @@ export function tasks(params) {
       h(
         "div.stack",
         { key: selected ?? "" },
-        selected
-          ? queueIfAny(selected, params.get("state"))
-          : h("section.card", {}, empty("Select a queue to see its tasks.")),
+        selected ? queueIfAny(selected) : h("section.card", {}, empty("Select a queue to see its tasks.")),
       ),
     ),
   ];
 }
 
-/**
- * @param {string} path
- * @param {string | null} chosen
- */
-function queueIfAny(path, chosen) {
+/** @param {string} path */
+function queueIfAny(path) {
   // The API treats a missing queue as an empty one, which would hide a mistake in a link.
   const poll = usePoll(`queue ${path}`, 2000, (signal) => findResource(path, signal));
-  if (poll.data?.kind === "queue" && !poll.error?.isFinal) return queue(path, chosen);
+  if (poll.data?.kind === "queue" && !poll.error?.isFinal)
+    return param("task") ? h("div.stack", {}, taskDetails(path, param("task"))) : queue(path);
   const absent = () =>
     empty("No such queue. It may have been deleted, or removed because it was empty and unused.");
   return card(paragraph(visible(path), "mono"), null, loaded(poll, absent));
 }
 
-/**
- * @param {string} path
- * @param {string | null} chosen
- */
-function queue(path, chosen) {
+/** @param {string} path */
+function queue(path) {
   /** @type {Poll<TaskCounts>} */
   const poll = useRoute(at("tasks/counts", path), 1000);
-  const opened = useState(`state of ${path}`, { state: /** @type {string | undefined} */ (undefined) });
   const body = loaded(poll, ({ due, delayed, unreadable, in_hand, dead, paused, resumes_in_ms }) => {
-    opened.state ??= dead > 0 ? "dead" : "waiting";
-    const present = chosen ?? opened.state;
-    /** @type {(state: string, label: string, number: number) => View} */
+    if (!param("state")) replace({ state: dead > 0 ? "dead" : "waiting" });
+    const present = param("state");
+    /** @type {(state: string, label: string, number?: number) => View} */
     const tab = (state, label, number) =>
       h(
         "a",
         { href: here({ path, state, after: null }), "aria-current": state === present && "true" },
         label,
-        h("strong", {}, count(number)),
+        number !== undefined && h("strong", {}, count(number)),
       );
     const tabs = [
       tab("waiting", "Waiting", due + delayed + unreadable),
       tab("in-hand", "In progress", in_hand),
       tab("dead", "Dead", dead),
+      tab("groups", "Groups"),
     ];
-    const readAt = Date.now() - (performance.now() - poll.loadedAt);
-    const end = resumes_in_ms !== null && [" It resumes on ", moment("resumes", readAt + resumes_in_ms), "."];
+    const end = resumes_in_ms !== null && [
+      " It resumes on ",
+      moment("resumes", poll.readAt + resumes_in_ms),
+      ".",
+    ];
     return [
       paused && notice("warn", "This queue is paused, so workers aren't receiving tasks.", end),
       h("nav.tabs", { "aria-label": "States" }, tabs),
@@ -121,13 +106,31 @@ function queue(path, chosen) {
           button("Revive all", () => askToReviveAll(path, dead)),
           button("Discard all", () => askToDiscardAll(path, dead)),
         ),
-      taskList(path, present),
+      present === "groups" ? groupList(path) : taskList(path, present),
     ];
   });
   const isPaused = poll.data?.paused ?? false;
   const toggle =
     poll.data && button(isPaused ? "Resume" : "Pause", () => (isPaused ? askToResume : askToPause)(path));
-  return [card(paragraph(visible(path), "mono"), toggle, body), schedules(path)];
+  return [card(paragraph(visible(path), "mono"), [taskFinder(), toggle], body), schedules(path)];
+}
+
+/** Returns a field that opens a task's page. That is the only way to find a task that has left the queue. */
+function taskFinder() {
+  /** @param {SubmitEvent & { target: HTMLFormElement }} event */
+  const onsubmit = (event) => {
+    event.preventDefault();
+    go({ task: String(new FormData(event.target).get("id")).trim() });
+  };
+  const label = "Find a task by ID";
+  const field = {
+    name: "id",
+    placeholder: label,
+    "aria-label": label,
+    inputmode: "numeric",
+    autocomplete: "off",
+  };
+  return h("form.finder", { onsubmit }, h("input", field));
 }
 
 /** @param {string} path */
@@ -159,22 +162,20 @@ function schedules(path) {
  * @param {string} state
  */
 function taskList(path, state) {
-  const { page, buttons } = pages({ path, state });
+  const { page, buttons } = pages();
   /** @type {Poll<{ tasks: Task[], next: string | null }>} */
   const poll = useRoute(at("tasks/list", path), 2000, {
     query: { state, page, limit: PAGE },
-    // `id` comes first, so it keeps a header named `data` from being taken for the task's data.
-    raw: ["id", "data"],
+    raw: TASK_FIELDS,
   });
-  const readAt = Date.now() - (performance.now() - poll.loadedAt);
   return loaded(poll, ({ tasks, next }) => [
     tasks.length > 0
       ? h(
           "ul.tasks",
           {},
-          tasks.map((task) => taskItem(path, { ...task, id: task.id_text }, readAt)),
+          tasks.map((task) => taskItem(path, task, poll.readAt)),
         )
       : empty("There are no tasks in this state."),
-    buttons(next),
+    buttons(tasks, next),
   ]);
 }
