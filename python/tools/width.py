@@ -91,6 +91,12 @@ def coordination_calls(client: Client, work: Work) -> dict[str, Call]:
     lock, semaphore = client.lock(path), client.semaphore(path, PLENTY)
     election, group = client.election(path, str), client.group(path, str)
     limiter = client.rate_limiter(path, 1, 60, burst=BURST)
+    requests = client.rate_limiter(f"{path}/requests", 1, 60, burst=BURST)
+
+    def metered_call() -> bool:
+        decision = limiter.try_acquire_all([(requests, work.key, 1), (limiter, work.key, 2)])
+        limiter.settle(work.key, estimated=2, actual=1)
+        return decision.is_permitted
 
     def hold(claim: AbstractContextManager[Any]) -> bool:
         with claim as grant:
@@ -104,6 +110,7 @@ def coordination_calls(client: Client, work: Work) -> dict[str, Call]:
         "Join": lambda: hold(group.join(work.value)),
         "Members": lambda: len(group.members()) == work.count,
         "RateLimit": lambda: limiter.try_acquire(work.key).is_permitted,
+        "MeteredCall": metered_call,
     }
 
 

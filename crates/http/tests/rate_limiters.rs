@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use atomix::upgrade::Hold;
 use atomix::{Cluster, Rate};
 use atomix_http::Gateway;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::support::{Http, World, sleep_ms, timed};
 
@@ -23,13 +24,16 @@ async fn is_permitted(http: &Http, options: &str) -> bool {
 #[tokio::test(start_paused = true)]
 async fn callers_share_a_limit_with_rust_clients() {
     let World { atomix, http, cluster: _cluster, .. } = start().await;
-    assert_eq!(http.get(PEEK).await.ok(), json!({"permitted": true, "remaining": 2, "retry_after_ms": 0}));
+    assert_eq!(
+        http.get(PEEK).await.ok(),
+        json!({"permitted": true, "remaining": 2, "retry_after_ms": 0, "full_after_ms": 0})
+    );
     assert_eq!(http.get(STATUS).await.ok(), json!({"keys": 0, "waiting": 0}));
     assert_eq!(atomix.exists("/r").await.unwrap(), None);
 
     assert_eq!(
         http.post(ACQUIRE, "").await.ok(),
-        json!({"permitted": true, "remaining": 1, "retry_after_ms": 0})
+        json!({"permitted": true, "remaining": 1, "retry_after_ms": 0, "full_after_ms": 1000})
     );
     atomix
         .rate_limiter("/r", Rate::new(2, Duration::from_secs(2)))
@@ -100,4 +104,60 @@ async fn a_wait_ends_with_its_turn_its_connection_or_its_gateway() {
     sleep_ms(100).await;
     let (reply, time) = timed(http.post(&waiting, "")).await;
     assert!(reply.ok()["permitted"] == true && (57_000..58_000).contains(&time), "{time}");
+}
+
+const ACQUIRE_ALL: &str = "/v1/rate-limiters/acquire-all";
+const SETTLE: &str = "/v1/rate-limiters/settle/tokens?key=a&limit=1&period_ms=3600000&burst=10";
+
+/// Returns the body of a call for one request and `tokens` tokens.
+fn limits(tokens: u64) -> Value {
+    let limit = |path, cost| json!({"path": path, "key": "a", "limit": 1, "period_ms": 3_600_000, "burst": 10, "cost": cost});
+    json!({"limits": [limit("/requests", 1), limit("tokens", tokens)]})
+}
+
+/// Returns whether the call was permitted, and the requests and tokens that remain.
+async fn metered(http: &Http, tokens: u64) -> Value {
+    let decision = http.post(ACQUIRE_ALL, limits(tokens)).await.ok();
+    assert_eq!(decision["retry_after_ms"], decision["limits"][1]["retry_after_ms"]);
+    json!([decision["permitted"], decision["limits"][0]["remaining"], decision["limits"][1]["remaining"]])
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_metered_call_and_its_settlement_are_applied_once_at_any_gateway() {
+    let World { atomix, http, cluster: _cluster, .. } = start().await;
+    let other = Http::in_memory(Gateway::builder(&atomix).insecure().build().router());
+    for gateway in [&http, &other] {
+        assert_eq!(metered(&gateway.with("idempotency-key", "call"), 8).await, json!([true, 9, 2]));
+        assert_eq!(metered(gateway, 3).await, json!([false, 9, 2]));
+    }
+    for gateway in [&http, &other] {
+        let refund = format!("{SETTLE}&estimated=8&actual=5");
+        assert_eq!(gateway.with("idempotency-key", "refund").post(&refund, "").await.status, 204);
+        sleep_ms(100_000).await;
+    }
+    assert_eq!(metered(&http, 3).await, json!([true, 8, 2]));
+    atomix.delete("/tokens").await.unwrap();
+    assert_eq!(metered(&http, 3).await, json!([true, 7, 7]));
+
+    let one = &limits(1)["limits"][0];
+    let unnamed = json!({"path": "", "key": "a", "limit": 1, "period_ms": 1});
+    for invalid in
+        [json!([]), json!([one, one]), json!(vec![one; 17]), json!([unnamed]), limits(11)["limits"].clone()]
+    {
+        let reply = http.post(ACQUIRE_ALL, json!({"limits": invalid})).await;
+        assert_eq!(reply.problem(), (400, "malformed"), "{invalid}");
+    }
+    assert_eq!(http.post(&format!("{SETTLE}&actual=1"), "").await.problem(), (400, "malformed"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_metered_calls_fail_while_an_upgrade_is_on_hold() {
+    let cluster = Cluster::dev(1).configure(|_, server| {
+        server.registry(|registry| registry.as_of("std/rate-limiter", 6)).hold_upgrades(Hold::UntilFinished)
+    });
+    let World { http, cluster: _cluster, .. } = World::in_memory(cluster, |_| ()).await;
+    assert!(is_permitted(&http, "").await);
+    assert_eq!(http.post(ACQUIRE_ALL, limits(1)).await.problem(), (501, "needs-upgrade"));
+    let overrun = format!("{SETTLE}&estimated=0&actual=1");
+    assert_eq!(http.post(&overrun, "").await.problem(), (501, "needs-upgrade"));
 }

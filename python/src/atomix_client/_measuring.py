@@ -5,13 +5,13 @@ from contextlib import ExitStack, contextmanager
 from typing import Any
 
 from ._errors import Lost, ResultLost, Unknown
-from ._telemetry import Span, durations
+from ._telemetry import Span, counter, durations
 from ._time import now
 
 _HEADER_BYTES = 16 * 1024
 _BYTES_PER_HEADER = 16
 _MAX_PATHS = 100
-"""The number of queues that get their own label, because an application may have a queue for each user."""
+"""How many queues, and how many limiters, get their own label. An application may have one for each user."""
 _KINDS = {
     "elections": "election",
     "groups": "group",
@@ -35,7 +35,9 @@ _KINDS = {
 _record_call = durations("atomix_client_call_seconds", "How long calls took, including their retries.")
 _record_run = durations("atomix_worker_attempt_seconds", "How long attempts at tasks ran.")
 _record_wait = durations("atomix_worker_wait_seconds", "How long tasks were due before they were delivered.")
+_count_limited = counter("atomix_client_rate_limiter_calls_total", "An application's calls for permits.")
 _paths: set[str] = set()
+_limiter_paths: set[str] = set()
 
 
 def _outcome(error: BaseException | None) -> str:
@@ -46,10 +48,16 @@ def _outcome(error: BaseException | None) -> str:
     return "not_done" if isinstance(error, Exception) else "canceled"
 
 
-def _path_label(path: str) -> str:
-    if len(_paths) < _MAX_PATHS:
-        _paths.add(path)
-    return path if path in _paths else "others"
+def _path_label(path: str, known: set[str] = _paths) -> str:
+    if len(known) < _MAX_PATHS:
+        known.add(path)
+    return path if path in known else "others"
+
+
+def count_limited_call(path: str, *, is_permitted: bool) -> None:
+    """Counts a rate limiter's decision."""
+    result = "permitted" if is_permitted else "rejected"
+    _count_limited(1, {"path": _path_label(path, _limiter_paths), "result": result})
 
 
 class TimedCall:

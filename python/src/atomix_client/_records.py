@@ -1,7 +1,7 @@
 """The result and option types that the synchronous and asyncio APIs share."""
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Generic, Literal, TypeAlias
 
@@ -73,6 +73,23 @@ class Decision:
     """The number of permits that are left for the key."""
     retry_after: float
     """The seconds after which a rejected call succeeds, unless others take the permits. Zero if permitted."""
+    full_after: float | None = field(default=None, compare=False)
+    """The seconds until the bucket is full if no further calls arrive. A 0.2.0 server doesn't report it."""
+
+    def __bool__(self) -> bool:
+        return self.is_permitted
+
+
+@dataclass(frozen=True)
+class JointDecision:
+    """The response to `RateLimiter.try_acquire_all`. It is true if the call is permitted."""
+
+    is_permitted: bool
+    """Whether the call took the permits of all limits. If not, it took none."""
+    retry_after: float
+    """The seconds until all limits have enough permits, unless others take them. Zero if permitted."""
+    limits: tuple[Decision, ...]
+    """The state of each limit, in order. After a rejection, each only says whether it had enough permits."""
 
     def __bool__(self) -> bool:
         return self.is_permitted

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from atomix_client import Closed, Decision, NotAcquired, Unavailable, Unknown
-from atomix_client.aio import Client
+from atomix_client import Closed, Decision, NotAcquired, NotDone, Unavailable, Unknown
+from atomix_client.aio import Client, RateLimiter
 from pytest_atomix import Faults
 from tests.support.relay import Relay
 from tests.support.servers import WAIT
@@ -34,6 +34,27 @@ async def test_each_key_has_its_own_burst(atomix: Client, path: str) -> None:
             await logins.acquire("ada", timeout=timeout)
     await logins.reset("ada")
     await logins.acquire("ada", 3, timeout=0)
+
+
+async def test_a_refund_is_visible_immediately_and_limits_need_one_client(
+    atomix: Client, relay: Relay, path: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("atomix_client._core.limiting.MEMORY_TIME", WAIT)
+    tokens = atomix.rate_limiter(path, 1, HOUR, burst=3)
+    assert (await tokens.try_acquire("k", 3)).full_after == 3 * 3600
+    for _ in range(2):
+        rejected = await tokens.try_acquire("k", 2)
+        assert rejected.full_after == pytest.approx(rejected.retry_after + 3600, abs=1)
+    await tokens.settle("k", estimated=3, actual=1)
+    assert await tokens.try_acquire("k", 2)
+    with pytest.raises(ValueError, match="actual"):
+        await tokens.settle("k", estimated=1, actual=-1)
+    async with Client(relay.url) as far:
+        for limits in ([], [(tokens, "a", 1), (far.rate_limiter(path, 1, HOUR), "b", 1)]):
+            with pytest.raises(ValueError, match="limits"):
+                await RateLimiter.try_acquire_all(limits)
+    with pytest.raises(NotDone, match="same bucket"):
+        await RateLimiter.try_acquire_all([(tokens, "a", 1)] * 2)
 
 
 async def test_a_caller_that_waits_as_advised_is_permitted(atomix: Client, path: str) -> None:

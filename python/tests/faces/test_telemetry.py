@@ -172,6 +172,17 @@ async def test_calls_are_counted_by_kind_and_outcome(
     assert counts() == [count + 1 for count in before]
 
 
+async def test_the_decisions_of_rate_limiters_are_counted(atomix: Client, telemetry: Telemetry, path: str) -> None:
+    a, b = (atomix.rate_limiter(f"{path}/{name}", 3, 3600) for name in "ab")
+    await a.acquire("k")
+    for _ in range(2):
+        await a.try_acquire_all([(a, "k", 1), (b, "k", 3)])
+        await b.try_acquire("k")
+    name, results = "atomix_client_rate_limiter_calls_total", ("permitted", "rejected")
+    counts = [telemetry.total(name, path=it.path, result=result) for it in (a, b) for result in results]
+    assert counts == [2, 0, 1, 3]
+
+
 async def test_sessions_and_lost_grants_are_reported(
     dev: Dev, relay: Relay, telemetry: Telemetry, path: str
 ) -> None:

@@ -88,7 +88,7 @@ const TABLE: &[(&str, Ours, Outside)] = &[
         "coordination",
         Only("host resource"),
         Full(
-            "futures-core futures-lite futures-util imbl parking_lot postcard serde sha2 thiserror tokio tracing",
+            "futures-core futures-lite futures-util http imbl metrics parking_lot postcard serde sha2 thiserror tokio tower-layer tower-service tracing",
         ),
     ),
     // The bus runs a task that moves frames.
@@ -104,7 +104,7 @@ const TABLE: &[(&str, Ours, Outside)] = &[
     ("cli", Only("atomix etcd http service"), Any),
     ("testkit", AllBut("atomix cli etcd http service shared-features sim tests xtask"), Any),
     ("sim", Only("atomix storage-file transport"), Any),
-    ("shared-features", Only("cli macros sim testkit"), Any),
+    ("shared-features", Only("atomix cli macros sim testkit"), Any),
     ("xtask", Only("harness"), Any),
     ("product-tasks", Only(TASKS), Any),
     ("harness", Only("atomix cli"), Any),

@@ -7,11 +7,9 @@ use clap::{Args, Subcommand};
 use super::values::duration;
 use super::{At, ResourceQuery, StatusQuery, per_period};
 
-/// Arguments that describe a call for permits.
+/// Arguments that select a bucket.
 #[derive(Debug, Args)]
-pub(crate) struct LimitedCall {
-    #[command(flatten)]
-    pub(crate) look: ResourceQuery,
+pub(crate) struct RatedKey {
     /// What is limited, such as a user or a host. Each key has its own permits
     pub(crate) key: String,
     /// How fast the permits refill, such as 10/s or 100/5m. A key has separate permits for each period
@@ -20,6 +18,15 @@ pub(crate) struct LimitedCall {
     /// How many permits a key can save up [default: the number in --rate]
     #[arg(long, value_name = "NUMBER")]
     pub(crate) burst: Option<u64>,
+}
+
+/// Arguments that describe a call for permits.
+#[derive(Debug, Args)]
+pub(crate) struct LimitedCall {
+    #[command(flatten)]
+    pub(crate) look: ResourceQuery,
+    #[command(flatten)]
+    pub(crate) bucket: RatedKey,
     /// How many permits the call needs
     #[arg(long, value_name = "NUMBER", default_value = "1")]
     pub(crate) cost: u64,
@@ -44,6 +51,19 @@ pub(crate) enum RateLimiter {
     },
     /// Prints how many permits are left without taking any, and exits with 1 if they aren't enough
     Peek(LimitedCall),
+    /// Returns the permits that a call didn't use, or charges its overrun, which later calls wait out
+    Settle {
+        #[command(flatten)]
+        at: At,
+        #[command(flatten)]
+        bucket: RatedKey,
+        /// How many permits the call took
+        #[arg(long, value_name = "NUMBER")]
+        estimated: u64,
+        /// How many permits the call should have taken
+        #[arg(long, value_name = "NUMBER")]
+        actual: u64,
+    },
     /// Refills the permits of a key
     Reset {
         #[command(flatten)]

@@ -21,7 +21,7 @@ second old.
 ";
 
 /// Each section's title, its introduction, and the files that define its metrics.
-const SECTIONS: [(&str, &str, &[&str]); 6] = [
+const SECTIONS: [(&str, &str, &[&str]); 7] = [
     ("Servers", "The `server` label contains the server's address.", &["server/src/meters.rs"]),
     (
         "Task queues",
@@ -60,6 +60,13 @@ for its callers. The workers' metrics have a `path` label, which is `others` aft
             "resource/src/client/meters.rs",
             "collections/src/queue/handle/worker/measuring.rs",
         ],
+    ),
+    (
+        "Rate limiters",
+        "\
+The `result` label is `permitted` or `rejected`, and the `path` label is `others` after the first 100 limiters.
+A rejected call with several limits counts only at the limiters that lacked permits.",
+        &["coordination/src/rate_limiter/handle/measuring.rs"],
     ),
 ];
 

@@ -7,7 +7,7 @@ use atomix::{Atomix, DistributedRateLimiter, Rate};
 use atomix_http::json::milliseconds;
 use serde_json::json;
 
-use crate::args::{LimitedCall, RateLimiter, ResourceQuery, StatusQuery};
+use crate::args::{LimitedCall, RateLimiter, RatedKey, ResourceQuery, StatusQuery};
 use crate::client::session;
 use crate::exit::{Result, ensure, failure, say};
 use crate::resources::holders::announced;
@@ -16,27 +16,35 @@ use crate::resources::holders::announced;
 pub(crate) async fn run(args: RateLimiter) -> Result {
     match args {
         RateLimiter::Acquire { call, wait, no_wait } => {
-            let (rate, at) = (rate_of(&call)?, &call.look.at);
+            let (rate, at) = (rate_of(&call.bucket, call.cost)?, &call.look.at);
             let wait = if no_wait { Duration::ZERO } else { wait.unwrap_or(Duration::MAX) };
             let acquire = async |atomix: &Atomix| {
                 let limiter = atomix.rate_limiter(&at.path, rate).await?;
-                let decision = announced(atomix, &at.path, limiter.acquire_for(&call.key, call.cost, wait));
+                let decision =
+                    announced(atomix, &at.path, limiter.acquire_for(&call.bucket.key, call.cost, wait));
                 report(&call, Some(decision.await?), rate)
             };
             session::with(&at.cluster, acquire).await
         }
         RateLimiter::Peek(call) => {
-            let (rate, at) = (rate_of(&call)?, &call.look.at);
+            let (rate, at) = (rate_of(&call.bucket, call.cost)?, &call.look.at);
             let peek = async |atomix: &Atomix| {
                 let decision = match atomix.exists(&at.path).await? {
-                    Some(_) => {
-                        Some(atomix.rate_limiter(&at.path, rate).await?.peek(&call.key, call.cost).await?)
-                    }
+                    Some(_) => Some(
+                        atomix.rate_limiter(&at.path, rate).await?.peek(&call.bucket.key, call.cost).await?,
+                    ),
                     None => None,
                 };
                 report(&call, decision, rate)
             };
             session::with(&at.cluster, peek).await
+        }
+        RateLimiter::Settle { at, bucket, estimated, actual } => {
+            let rate = rate_of(&bucket, 1)?;
+            let settle = async |atomix: &Atomix| {
+                Ok(atomix.rate_limiter(&at.path, rate).await?.settle(&bucket.key, estimated, actual).await?)
+            };
+            session::with(&at.cluster, settle).await
         }
         RateLimiter::Reset { at, key } => {
             let reset = async |atomix: &Atomix| {
@@ -55,9 +63,9 @@ pub(crate) async fn run(args: RateLimiter) -> Result {
     }
 }
 
-fn rate_of(LimitedCall { rate: (limit, period), burst, cost, .. }: &LimitedCall) -> Result<Rate> {
+fn rate_of(RatedKey { rate: (limit, period), burst, .. }: &RatedKey, cost: u64) -> Result<Rate> {
     let rate = Rate::new(*limit, *period).with_burst(burst.unwrap_or(*limit));
-    rate.check(*cost).map_err(|error| failure!(Usage, "{error}"))?;
+    rate.check(cost).map_err(|error| failure!(Usage, "{error}"))?;
     Ok(rate)
 }
 
@@ -67,10 +75,13 @@ fn report(call: &LimitedCall, decision: Option<Decision>, rate: Rate) -> Result 
         (decision.is_permitted(), decision.remaining(), milliseconds(decision.retry_after()))
     });
     if call.look.json {
-        say!(
-            "{}",
-            json!({ "permitted": is_permitted, "remaining": remaining, "retry_after_ms": retry_after_ms })
-        );
+        let fields = json!({
+            "permitted": is_permitted,
+            "remaining": remaining,
+            "retry_after_ms": retry_after_ms,
+            "full_after_ms": decision.map_or(0, |decision| milliseconds(decision.full_after())),
+        });
+        say!("{fields}");
     } else {
         say!("{remaining}");
     }

@@ -31,5 +31,12 @@ async fn a_script_takes_waits_for_and_resets_permits() {
     assert_eq!([&status["keys"], &status["waiting"]], [1, 1]);
     shell.out("rate-limiter reset /limits ada").await;
     let last = shell.json(&call("acquire --json")).await;
-    assert_eq!(last, json!({"permitted": true, "remaining": 0, "retry_after_ms": 0}));
+    let full_after_ms = last["full_after_ms"].as_u64().unwrap();
+    assert!((1_800_000..=3_600_000).contains(&full_after_ms), "{last}");
+    assert_eq!(
+        last,
+        json!({"permitted": true, "remaining": 0, "retry_after_ms": 0, "full_after_ms": full_after_ms})
+    );
+    shell.out(&call("settle --estimated 2 --actual 1")).await;
+    assert_eq!(shell.out(&call("peek")).await, "1\n");
 }

@@ -8,6 +8,8 @@
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+use std::time::Duration;
+
 use atomix_resource::ClusterTime;
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +18,7 @@ use super::rate::Rate;
 /// The permits that a key has used. The default value is a full bucket.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bucket {
-    /// The time of the last permitted call.
+    /// The time of the last permitted or settled call.
     pub(super) charged_at: ClusterTime,
     /// The units that were missing after that call.
     used: u128,
@@ -58,7 +60,14 @@ impl Bucket {
 
     /// Returns the bucket after a call has taken `cost` permits.
     pub(super) fn charged(&self, rate: Rate, cost: u64, now: ClusterTime) -> Bucket {
-        let used = self.used_at(rate, now).saturating_add(units(rate, cost));
+        self.settled(rate, 0, cost, now)
+    }
+
+    /// Returns the bucket after a charge of `estimated` permits was corrected to `actual`. More than the burst
+    /// can be missing afterward, but a bucket never gets fuller than full.
+    pub(super) fn settled(&self, rate: Rate, estimated: u64, actual: u64, now: ClusterTime) -> Bucket {
+        let used = self.used_at(rate, now).saturating_add(units(rate, actual));
+        let used = used.saturating_sub(units(rate, estimated));
         Bucket { charged_at: now, used, period_ms: rate.period_ms, full_at: refilled(rate, now, used) }
     }
 }
@@ -101,6 +110,11 @@ impl Standing {
             }
             _ => self,
         }
+    }
+
+    /// Returns how long after `time` the line is served and the bucket is full.
+    pub(super) fn full_after(&self, rate: Rate, time: ClusterTime) -> Duration {
+        self.ready_at(rate, rate.burst.into()).since(time)
     }
 
     /// Returns how many permits a new call could take at `time`.

@@ -20,6 +20,10 @@ pub enum RateLimitError {
         /// The burst of the handle's rate.
         burst: u64,
     },
+    /// The limits of a call to [`try_acquire_all`](super::DistributedRateLimiter::try_acquire_all) can't be
+    /// combined, for the given reason.
+    #[error("not done: the limits are invalid: {0}")]
+    InvalidLimits(&'static str),
     /// The call would have to wait, but too many calls are already waiting. A limiter has 10,000 places, and
     /// keeps the last 2,000 of them for keys that have fewer than 16 waiting calls.
     #[error("not done: too many calls are already waiting at this rate limiter")]
@@ -48,6 +52,7 @@ impl HasEffect for RateLimitError {
         match self {
             RateLimitError::InvalidRate(_)
             | RateLimitError::InvalidCost { .. }
+            | RateLimitError::InvalidLimits(_)
             | RateLimitError::QueueFull => Effect::NotDone,
             RateLimitError::Resource(error) => error.effect(),
         }

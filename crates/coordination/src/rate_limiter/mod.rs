@@ -35,8 +35,31 @@ assert!(logins.peek("ada", 2).await?.is_permitted());
 //! # Several rates
 //!
 //! A key has a separate bucket for each period. To enforce two limits together, such as one per second and
-//! one per day, acquire a permit with each of the two rates. Beyond 16 periods, a key's further periods share
-//! one bucket.
+//! one per day, pass a handle with each rate to [`DistributedRateLimiter::try_acquire_all`]. Beyond 16
+//! periods, a key's further periods share one bucket.
+//!
+//! # Costs that are known only afterward
+//!
+//! Take an estimate before the call, and [`settle`](DistributedRateLimiter::settle) it when you know the
+//! actual cost. This example limits both the requests to a language model and their tokens:
+#![doc = example!(r#"
+let requests = DistributedRateLimiter::open(&session, "/model/requests", Rate::per_minute(60)).await?;
+let tokens = DistributedRateLimiter::open(&session, "/model/tokens", Rate::per_minute(1_000)).await?;
+let limits = [(&requests, "acme", 1), (&tokens, "acme", 800)];
+assert!(DistributedRateLimiter::try_acquire_all(&limits).await?.is_permitted());
+assert!(!DistributedRateLimiter::try_acquire_all(&limits).await?.is_permitted());
+assert_eq!(requests.peek("acme", 1).await?.remaining(), 59); // the rejected call took nothing
+
+tokens.settle("acme", 800, 150).await?;
+assert_eq!(tokens.peek("acme", 1).await?.remaining(), 850);
+"#)]
+//!
+//! The guarantee then covers the *net* charges. Take any interval that ends with a permitted call. The costs
+//! permitted in it, plus the overruns and minus the refunds that were settled in it, stay within the bound.
+//!
+//! The limiter can't hold back a cost that it doesn't know yet, so the actual costs can exceed the bound by
+//! the overruns that aren't settled yet. A refund counts when it arrives, even if its permits were taken
+//! before the interval. You should therefore estimate closely, and settle promptly.
 //!
 //! # Changing the rate
 //!
@@ -60,6 +83,8 @@ assert!(logins.peek("ada", 2).await?.is_permitted());
 mod bucket;
 mod error;
 mod handle;
+#[cfg(feature = "tower")]
+mod layer;
 #[doc(hidden)]
 pub mod op;
 mod rate;
@@ -69,7 +94,9 @@ mod state;
 mod tests;
 
 pub use self::error::RateLimitError;
-pub use self::handle::{Decision, DistributedRateLimiter};
+pub use self::handle::{Decision, DistributedRateLimiter, JointDecision, MAX_LIMITS};
+#[cfg(feature = "tower")]
+pub use self::layer::{OnOutage, RateLimitLayer, RateLimitService};
 pub use self::op::Inspection;
 pub use self::rate::Rate;
 pub use self::state::RateLimiter;

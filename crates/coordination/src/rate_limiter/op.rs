@@ -25,6 +25,11 @@ operations! {
         2: Leave(request: Sequence) -> bool [for_readers, frees],
         /// Refills all buckets of a key.
         3: Reset(key: Digest) -> () [frees],
+        /// Like an [`Acquire`] that doesn't wait, but a rejection is an `Err`, which rolls back a transaction.
+        8: Take(call: Call) -> Result<Standing, Standing> [in_transactions],
+        /// Corrects a charge of `call.cost` permits to `actual`. Any amounts are valid, but the command does
+        /// nothing if the rate is invalid.
+        9: Settle(call: Call, actual: u64) -> (),
     }
     queries {
         /// Like [`PeekCall`], but for the key's most recently used bucket, whatever its period.

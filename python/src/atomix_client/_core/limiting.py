@@ -3,10 +3,11 @@
 import asyncio
 import math
 from collections.abc import Hashable, Mapping
+from typing import Any
 from weakref import WeakValueDictionary
 
 from .._errors import Closed, Unavailable
-from .._records import Decision
+from .._records import Decision, JointDecision
 from .._time import milliseconds, now
 from .job import STALLED, Job
 from .request import Reply, Request
@@ -24,9 +25,29 @@ LONGEST_WAIT = 3600.0
 """The server's limit for one request's wait, in seconds."""
 
 
+def _decision(found: Mapping[str, Any]) -> Decision:
+    retry_after = int(found["retry_after_ms"]) / 1000
+    full_after = int(found["full_after_ms"]) / 1000 if "full_after_ms" in found else None
+    return Decision(found["permitted"], int(found["remaining"]), retry_after, full_after)
+
+
 def decision_of(reply: Reply) -> Decision:
+    return _decision(reply.data)
+
+
+def joint_decision_of(reply: Reply) -> JointDecision:
     found = reply.data
-    return Decision(found["permitted"], int(found["remaining"]), int(found["retry_after_ms"]) / 1000)
+    limits = tuple(map(_decision, found["limits"]))
+    return JointDecision(found["permitted"], int(found["retry_after_ms"]) / 1000, limits)
+
+
+class JointAcquisition(Request):
+    """A request for the permits of several limits."""
+
+    takes_number = False
+
+    def __init__(self, limits: list[dict[str, object]]) -> None:
+        super().__init__("POST", "rate-limiters/acquire-all", body={"limits": limits})
 
 
 class Acquisition(Request):
@@ -72,7 +93,9 @@ class Limiters:
         # The cluster decided between `sent` and `arrived`. Forget it early, but round the advice up.
         if reply.sent <= self._last_reset or moment >= reply.sent + min(decision.retry_after, MEMORY_TIME):
             return None
-        return Decision(False, decision.remaining, arrived + decision.retry_after - moment)
+        age = moment - arrived
+        full_after = None if decision.full_after is None else decision.full_after - age
+        return Decision(False, decision.remaining, decision.retry_after - age, full_after)
 
     def note_reset(self) -> None:
         """Forgets the rejections of all requests so far, even those in flight. Safe in any thread."""

@@ -3,8 +3,12 @@
 from typing import Any
 
 from atomix_client import Schedule
-from atomix_client.aio import Client
+from atomix_client.aio import Client, RateLimiter
 from tests.support.tasks import sleep
+
+
+def limiter(client: Client, path: str) -> RateLimiter:
+    return client.rate_limiter(path, 1, 3600, burst=10)
 
 
 async def call_resource(client: Client, path: str, command: Any) -> object:
@@ -21,6 +25,14 @@ async def call_resource(client: Client, path: str, command: Any) -> object:
             return str(await client.ids(f"{path}/ids").next_id())
         case "set_permits":
             return await client.semaphore(f"{path}/semaphore", 1).set_permits(command["permits"])
+        case "acquire_all":
+            names = ("requests", "tokens")
+            limits = [(limiter(client, f"{path}/{name}"), command["key"], command[name]) for name in names]
+            joint = await RateLimiter.try_acquire_all(limits)
+            return [joint.is_permitted, [limit.remaining for limit in joint.limits]]
+        case "settle":
+            tokens = limiter(client, f"{path}/tokens")
+            await tokens.settle(command["key"], estimated=command["estimated"], actual=command["actual"])
         case "schedule":
             async with client.task_queue(f"{path}/tasks", str).schedule("s", Schedule.every(1), "tick"):
                 await sleep(3600)

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use atomix::guests::{Guest, Reception};
 use atomix::queue::Failure;
-use atomix::{Atomix, Cluster, QueueSettings, Revocation, Transaction};
+use atomix::{Atomix, Cluster, DistributedRateLimiter, QueueSettings, Rate, Revocation, Transaction};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tokio::time::sleep;
 
@@ -77,6 +77,24 @@ async fn check_grants(metrics: &Metrics, cluster: &Cluster, atomix: &Atomix) {
     assert_eq!(metrics.calls(&["lock", "canceled"]), 0.0);
 }
 
+async fn check_limiters(metrics: &Metrics, atomix: &Atomix) {
+    let rate = Rate::per_hour(3);
+    let (a, b) =
+        (atomix.rate_limiter("/a", rate).await.unwrap(), atomix.rate_limiter("/b", rate).await.unwrap());
+    a.acquire("private", 1).await.unwrap();
+    for _ in 0..2 {
+        _ = DistributedRateLimiter::try_acquire_all(&[(&a, "private", 1), (&b, "private", 3)]).await.unwrap();
+        _ = b.try_acquire("private", 1).await.unwrap();
+    }
+    let reception = Reception::from(atomix);
+    let guest = reception.builder(&Guest::Anonymous).unwrap().connect(reception.servers()).await.unwrap();
+    guest.rate_limiter("/a", rate).await.unwrap().acquire("private", 1).await.unwrap();
+    let counts = |name, path| ["permitted", "rejected"].map(|result| metrics.sum(name, &[path, result]));
+    assert_eq!(counts("atomix_client_rate_limiter_calls_total", "/a"), [2.0, 0.0]);
+    assert_eq!(counts("atomix_client_rate_limiter_calls_total", "/b"), [1.0, 3.0]);
+    assert_eq!(counts("atomix_http_rate_limiter_calls_total", "/a"), [1.0, 0.0]);
+}
+
 async fn check_tasks(metrics: &Metrics, atomix: &Atomix) {
     let settings = QueueSettings::default().attempts(1).time_limit(10 * SLOW);
     let tasks = atomix.task_queue::<String>("/slow", settings).await.unwrap();
@@ -112,6 +130,7 @@ async fn a_recorder_that_is_installed_after_connecting_gets_all_metrics() {
     metrics.reaches("atomix_client_sessions", &["connected"], 1.0).await;
     check_calls(&metrics, &atomix).await;
     check_grants(&metrics, &cluster, &atomix).await;
+    check_limiters(&metrics, &atomix).await;
     check_tasks(&metrics, &atomix).await;
     cluster.kill(0).await.unwrap();
     metrics.reaches("atomix_client_sessions", &["suspended"], 1.0).await;

@@ -55,8 +55,8 @@ const EXEMPT: &[(&str, &str)] = &[
     ),
     (
         "builds or reads a local value of a rate limiter",
-        "Rate::* Decision::* DistributedRateLimiter::rate DistributedRateLimiter::with_rate \
-         DistributedRateLimiter::with_call_id",
+        "Rate::* Decision::* JointDecision::* RateLimitLayer::new DistributedRateLimiter::rate \
+         DistributedRateLimiter::with_rate DistributedRateLimiter::with_call_id",
     ),
     ("is a part of the row of `ShardMember::run_until`", "Shard::stopping Shard::lost"),
     ("is a part of each row of transactions", "Transaction::new *::within"),

@@ -36,6 +36,11 @@ async fn work(atomix: Atomix, sent: Arc<AtomicU32>) -> Result {
         assert!(
             partner.with_call_id(&order.to_string()).try_acquire(&order.to_string(), 1).await?.is_permitted()
         );
+        let (tokens, tenant) =
+            (atomix.rate_limiter("/tokens", Rate::per_second(100)).await?, order.to_string());
+        let limits = [(&partner, &*format!("joint {order}"), 1), (&tokens, &*tenant, 10)];
+        assert!(atomix::DistributedRateLimiter::try_acquire_all(&limits).await?.is_permitted());
+        tokens.settle(&tenant, 10, u64::from(order % 20)).await?;
         let _lock = atomix.lock(&format!("/locks/{order}")).await?.lock().await?;
         let _permit = atomix.semaphore("/connections", 2).await?.acquire(1).await?;
         attempt.extend(MINUTE).await?;

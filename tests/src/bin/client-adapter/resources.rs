@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use atomix::Error;
 use atomix::queue::Schedule;
+use atomix::{DistributedRateLimiter, Error, Rate};
 use serde_json::{Value, json};
 
 use crate::Adapter;
 use crate::calls::{Guards, fenced};
 use crate::scope::Command;
+
+const RATE: Rate = Rate::per_hour(1).with_burst(10);
 
 impl Adapter {
     pub(crate) async fn call_resource(&self, command: Command, guards: &Guards) -> Result<Value, Error> {
@@ -31,6 +33,17 @@ impl Adapter {
             Command::NextId => json!(self.atomix.ids(&at("ids")).await?.next_id().await?.to_string()),
             Command::SetPermits { permits } => {
                 json!(self.atomix.semaphore(&at("semaphore"), 1).await?.set_permits(permits).await?)
+            }
+            Command::AcquireAll { key, requests, tokens } => {
+                let first = self.atomix.rate_limiter(&at("requests"), RATE).await?;
+                let second = self.atomix.rate_limiter(&at("tokens"), RATE).await?;
+                let limits = [(&first, &*key, requests), (&second, &*key, tokens)];
+                let joint = DistributedRateLimiter::try_acquire_all(&limits).await?;
+                json!([joint.is_permitted(), Vec::from_iter(joint.limits().iter().map(|it| it.remaining()))])
+            }
+            Command::Settle { key, estimated, actual } => {
+                self.atomix.rate_limiter(&at("tokens"), RATE).await?.settle(&key, estimated, actual).await?;
+                Value::Null
             }
             Command::Schedule => {
                 match self.tasks.schedule("s", Schedule::every(Duration::from_secs(1)), "tick").await? {}

@@ -36,6 +36,8 @@ pub(crate) enum Command {
     Pop,
     NextId,
     SetPermits { permits: u32 },
+    AcquireAll { key: String, requests: u64, tokens: u64 },
+    Settle { key: String, estimated: u64, actual: u64 },
     Schedule,
     Return { result: Ending },
 }

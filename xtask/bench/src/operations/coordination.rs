@@ -136,9 +136,12 @@ fn rate_limiter(stage: Stage, size: u32) -> Scene {
     scene.command(1, "Acquire, waiting", me, call(0, 1, u64::MAX)).gives(WAITING);
     scene.command(2, "Leave", *waiter, wait.sequence).gives(true);
     scene.command(3, "Reset", me, digest(keys / 2));
+    let one = (digest(keys / 2), (2_u64, DAY_MS, 2_u64), 1_u64, NONE);
+    scene.command(8, "Take", me, one).gives(FIRST);
+    scene.command(9, "Settle", me, (one, 3_u64));
     scene.query(4, "Peek", (digest(keys / 2), NONE)).gives(false);
     scene.query(5, "Inspect", ()).gives(u64::from(keys));
-    scene.query(7, "PeekCall", (digest(keys / 2), (2_u64, DAY_MS, 2_u64), 1_u64, NONE)).gives(false);
+    scene.query(7, "PeekCall", one).gives(false);
     scene.endings(Some(6), *waiter);
     scene
 }

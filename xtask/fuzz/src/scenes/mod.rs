@@ -181,6 +181,8 @@ async fn rate_limiter(sessions: &Sessions) -> Played {
         .each_ref()
         .map(|it| open::<DistributedRateLimiter>(it, PATH, ()).with_rate(Rate::per_hour(3)));
     limiter.with_call_id("id").acquire("a", 3).await?;
+    let _ = DistributedRateLimiter::try_acquire_all(&[(&limiter, "b", 1), (&limiter, "c", 2)]).await?;
+    limiter.settle("c", 2, 5).await?;
     limiter.reset("b").await?;
     let mut canceled = Box::pin(theirs.acquire("a", 1));
     let (mut endless, mut timed) =

@@ -1,8 +1,9 @@
 //! Predicts which calls the servers would reject, to keep a flood of them out of the log.
 //!
 //! The client keeps a *note* with the last known state of each bucket that rejected a call. Other clients can
-//! only take permits, apart from a reset or a canceled wait, so a call that the note rejects would be
-//! rejected by the servers too. A prediction never permits a call, so a wrong one can't exceed the limit.
+//! only take permits, apart from a reset, a refund or a canceled wait, so a call that the note rejects
+//! would be rejected by the servers too. A prediction never permits a call, so a wrong one can't exceed the
+//! limit.
 //!
 //! A read sees the time of the last log entry, which can be a second old. The client therefore advances
 //! cluster time with its own clock, and that is also why it can't keep rejecting on an idle cluster.
@@ -86,7 +87,8 @@ impl Note {
         }
         let free = self.standing.remaining(call.rate, time);
         let remaining = free.saturating_sub(unanswered.try_into().unwrap_or(u64::MAX));
-        Decision::rejected(remaining.min(call.cost - 1), ready_at.since(time))
+        let full_at = self.standing.ready_at(call.rate, unanswered + u128::from(call.rate.burst));
+        Decision::rejected(remaining.min(call.cost - 1), ready_at.since(time), full_at.since(time))
     }
 
     fn count_rejection(&mut self, now: LocalTime) {
@@ -120,7 +122,7 @@ impl Forecast {
             None => self.streak >= FLOODED,
             Some(note) => {
                 let predicted = note.predict(call, time, self.seed);
-                let is_rejected = predicted.retry_after > Duration::from_millis(*wait_ms);
+                let is_rejected = predicted.retry_after() > Duration::from_millis(*wait_ms);
                 let is_fresh =
                     now < note.source.sent + FRESH && note.rejected_at_that_instant < MAX_AT_ONE_INSTANT;
                 // Only the servers know whether a call with an ID is the retry of a permitted one.
@@ -134,6 +136,13 @@ impl Forecast {
         if needs_read { Step::Read(self.read(call, now)) } else { self.write(call, now) }
     }
 
+    /// Returns whether a call that doesn't wait should read before it writes.
+    pub(super) fn is_doubtful(&self, call: &Call, now: LocalTime) -> bool {
+        self.notes.get(&call.bucket()).map_or(self.streak >= FLOODED, |note| {
+            note.losses >= CONTESTED || !note.predict(call, self.time(now), self.seed).retry_after().is_zero()
+        })
+    }
+
     /// Returns the step that follows a read, which is never another read.
     pub(super) fn after_read(
         &mut self,
@@ -142,10 +151,27 @@ impl Forecast {
         read: Ruling,
         now: LocalTime,
     ) -> Step {
+        let expected = self.judge(acquire, ticket, read, now);
+        let was_charged = read.is_permitted;
+        if expected.is_permitted() && !was_charged {
+            self.write(&acquire.call, now)
+        } else {
+            Step::Return(expected)
+        }
+    }
+
+    /// Learns from the response to a read, and returns the decision that a write can expect.
+    pub(super) fn judge(
+        &mut self,
+        acquire: &Acquire,
+        ticket: Ticket,
+        read: Ruling,
+        now: LocalTime,
+    ) -> Decision {
         let (Acquire { call, wait_ms }, Ruling { is_permitted, standing }) = (acquire, read);
         let time = self.observe(standing.time, now);
         if is_permitted {
-            return Step::Return(Decision::permitted(standing.remaining(call.rate, time)));
+            return Decision::permitted(&standing, call.rate, time);
         }
         let mut new = Note::new(standing, ticket);
         let known = self.notes.get_mut(&call.bucket());
@@ -153,14 +179,14 @@ impl Forecast {
         let note = known.unwrap_or(&mut new);
         note.update(standing, ticket);
         let predicted = note.predict(call, time, self.seed);
-        if predicted.retry_after <= Duration::from_millis(*wait_ms) || standing.is_held_up(call.rate) {
-            return self.write(call, now);
+        if predicted.retry_after() <= Duration::from_millis(*wait_ms) || standing.is_held_up(call.rate) {
+            return Decision::permitted(&standing, call.rate, time);
         }
         (note.rejected_at, note.rejected_at_that_instant) = (now, 0);
         if is_new {
             self.add_rejected(call, new);
         }
-        Step::Return(predicted)
+        predicted
     }
 
     /// Learns from the response to a write, and returns the call's result.
@@ -177,11 +203,11 @@ impl Forecast {
             self.clock = None;
         }
         let time = self.observe(standing.time, now);
-        let remaining = standing.remaining(call.rate, standing.time);
+        let permit = Decision::permitted(&standing, call.rate, standing.time);
         let Some(note) = self.notes.get_mut(&call.bucket()) else {
             if is_permitted {
                 self.streak = self.streak.saturating_sub(2);
-                return Decision::permitted(remaining);
+                return permit;
             }
             self.add_rejected(call, Note { losses: 1, ..Note::new(standing, ticket) });
             return rejection(call, &standing, time);
@@ -195,16 +221,20 @@ impl Forecast {
             if now > note.rejected_at + CALM {
                 self.notes.remove(&call.bucket());
             }
-            return Decision::permitted(remaining);
+            return permit;
         }
         note.losses = (note.losses + 1).min(DELAYS_MS.len() - 1);
         note.rejected_at = now;
         let (exact, predicted) = (rejection(call, &standing, time), note.predict(call, time, self.seed));
-        Decision { retry_after: exact.retry_after.max(predicted.retry_after), ..exact }
+        Decision::rejected(
+            exact.remaining(),
+            exact.retry_after().max(predicted.retry_after()),
+            exact.full_after(),
+        )
     }
 
-    /// Records that this client is resetting a key. It leaves a note under the key itself, which keeps
-    /// earlier responses from bringing back the old buckets.
+    /// Records that this client is resetting a key or returning permits to it. It leaves a note under the key
+    /// itself, which keeps earlier responses from bringing back the old buckets.
     pub(super) fn reset(&mut self, key: Digest, now: LocalTime) {
         let standing = Standing { time: self.time(now), ..Standing::default() };
         for name in Vec::from_iter(self.notes.range(key.buckets()).map(|(name, _)| *name)) {
@@ -267,7 +297,7 @@ impl Forecast {
 /// which only a write can correct.
 pub(super) fn peeked(call: &Call, standing: &Standing) -> Decision {
     if standing.ready_at(call.rate, call.cost.into()) <= standing.time {
-        Decision::permitted(standing.remaining(call.rate, standing.time))
+        Decision::permitted(standing, call.rate, standing.time)
     } else {
         rejection(call, standing, standing.time)
     }
@@ -276,7 +306,8 @@ pub(super) fn peeked(call: &Call, standing: &Standing) -> Decision {
 fn rejection(call: &Call, standing: &Standing, time: ClusterTime) -> Decision {
     let retry_after =
         standing.ready_at(call.rate, call.cost.into()).since(time).max(Duration::from_millis(1));
-    Decision::rejected(standing.remaining(call.rate, time).min(call.cost - 1), retry_after)
+    let remaining = standing.remaining(call.rate, time).min(call.cost - 1);
+    Decision::rejected(remaining, retry_after, standing.full_after(call.rate, time))
 }
 
 #[cfg(test)]

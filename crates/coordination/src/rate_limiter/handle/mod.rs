@@ -1,6 +1,9 @@
 //! The client-side handle to a rate limiter.
 
+mod decision;
 mod forecast;
+mod joint;
+mod measuring;
 mod own_id;
 mod sending;
 
@@ -13,52 +16,14 @@ use atomix_resource::idempotency::{Keyable, KeyedRequest};
 use atomix_resource::{Consistency, Handle, ResourceHandle, Session, Sharing, open};
 use parking_lot::Mutex;
 
+pub use self::decision::{Decision, JointDecision};
 use self::forecast::{Forecast, peeked};
+pub use self::joint::MAX_LIMITS;
 use self::sending::Shared;
 use super::error::RateLimitError;
-use super::op::{Call, Digest, Inspect, Inspection, Reset, Ruling};
+use super::op::{Call, Digest, Inspect, Inspection, Reset, Ruling, Settle};
 use super::rate::Rate;
 use super::state::RateLimiter;
-
-/// Whether a rate limiter permitted a call, and what that leaves for further calls.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
-#[must_use = "the call may have been rejected, so you must check `is_permitted()`"]
-pub struct Decision {
-    is_permitted: bool,
-    remaining: u64,
-    retry_after: Duration,
-}
-
-impl Decision {
-    fn permitted(remaining: u64) -> Self {
-        Decision { is_permitted: true, remaining, retry_after: Duration::ZERO }
-    }
-
-    fn rejected(remaining: u64, retry_after: Duration) -> Self {
-        Decision { is_permitted: false, remaining, retry_after }
-    }
-
-    /// Returns `true` if the call may go ahead.
-    #[must_use]
-    pub fn is_permitted(&self) -> bool {
-        self.is_permitted
-    }
-
-    /// Returns how many permits the key has left. This is zero while other calls are waiting for the key.
-    #[must_use]
-    pub fn remaining(&self) -> u64 {
-        self.remaining
-    }
-
-    /// Returns how long to wait before you repeat a rejected call, or zero if the call was permitted.
-    ///
-    /// The time is rounded up. After it, the call succeeds unless other calls came first or the cluster was
-    /// without a leader.
-    #[must_use]
-    pub fn retry_after(&self) -> Duration {
-        self.retry_after
-    }
-}
 
 /// A handle to a rate limiter, which limits how often something happens for each key.
 ///
@@ -119,7 +84,11 @@ impl DistributedRateLimiter {
         cost: u64,
     ) -> impl Future<Output = Result<(), RateLimitError>> + Send + use<> {
         let (shared, call) = (self.shared.clone(), self.call(key, cost));
-        async move { shared.wait_in_line(call?, Wait::Forever).await.map(drop).map_err(RateLimitError::of) }
+        async move {
+            shared.wait_in_line(call?, Wait::Forever).await.map_err(RateLimitError::of)?;
+            shared.count(true);
+            Ok(())
+        }
     }
 
     /// Like [`DistributedRateLimiter::acquire`], but waits only if the call's turn is expected within
@@ -138,7 +107,7 @@ impl DistributedRateLimiter {
         limit: Duration,
     ) -> impl Future<Output = Result<Decision, RateLimitError>> + Send + use<> {
         let (shared, call) = (self.shared.clone(), self.call(key, cost));
-        async move { shared.decide(call?, limit).await }
+        async move { shared.decide(call?, limit).await.inspect(|it| shared.count(it.is_permitted())) }
     }
 
     /// Returns whether a call would be permitted now, without taking any permits.
@@ -164,6 +133,43 @@ impl DistributedRateLimiter {
         }
     }
 
+    /// Corrects the charge for a call that took `estimated` permits, once you know its `actual` cost.
+    ///
+    /// If the call cost less, the difference goes back to the bucket of `key`, up to the burst. Waiting calls
+    /// get it first, and other clients may keep rejecting the key for up to 100 ms. If the call cost more, the
+    /// difference is charged even if the bucket is empty, and later calls wait until it has refilled. Either
+    /// number may be zero or above the burst.
+    ///
+    /// The limiter doesn't check that you took `estimated` permits, so you must settle each call only once,
+    /// and with the rate that it used. The client's own retries are applied once. To repeat a settlement after
+    /// an unknown outcome, use [`DistributedRateLimiter::with_call_id`].
+    ///
+    /// # Errors
+    /// Fails if the rate is invalid. The cluster rejects this call until all servers support it.
+    ///
+    #[doc = atomix_resource::errors_doc!(write)]
+    pub fn settle(
+        &self,
+        key: &str,
+        estimated: u64,
+        actual: u64,
+    ) -> impl Future<Output = Result<(), RateLimitError>> + Send + use<> {
+        let sent = self.call(key, 1).map(|call| {
+            // The ID differs from that of the call that is being settled, even if the handle is the same.
+            let amounts = [estimated, actual].map(u64::to_le_bytes);
+            let id = call.id.map(|id| Digest::of([&id.0, amounts.as_flattened()].concat()));
+            let (handle, now) = (self.shared.handle(), self.shared.now());
+            let keyed = self.keyed.as_ref().map(|request| handle.keyed(request));
+            let settle = Settle { call: Call { cost: estimated, id, ..call }, actual };
+            let sent = keyed.as_ref().unwrap_or(handle).command(&settle);
+            if actual < estimated {
+                self.shared.forecast.lock().reset(call.key, now);
+            }
+            sent.reply()
+        });
+        async move { sent?.await }
+    }
+
     /// Refills all buckets of `key`, for example after a successful login.
     ///
     /// Waiting calls get the new permits first. Other clients may keep rejecting the key for up to 100 ms.
@@ -184,6 +190,11 @@ impl DistributedRateLimiter {
     #[doc = atomix_resource::errors_doc!(read)]
     pub fn inspect(&self) -> impl Future<Output = Result<Inspection, RateLimitError>> + Send + use<> {
         self.shared.handle().query(&Inspect {}, Consistency::Linearizable).reply()
+    }
+
+    #[cfg(feature = "tower")]
+    pub(super) fn session(&self) -> &Arc<dyn Session> {
+        self.shared.handle().session()
     }
 
     fn call(&self, key: &str, cost: u64) -> Result<Call, RateLimitError> {
@@ -213,6 +224,9 @@ impl DistributedRateLimiter {
     /// For 60 seconds after the call was permitted, any client's call with the same ID, key, rate and cost is
     /// permitted without a charge. The ID must therefore be unique, and must not come from the user whom you
     /// are limiting. You don't need an ID for the client's automatic retries, which are always charged once.
+    ///
+    /// Likewise, a [`settle`](DistributedRateLimiter::settle) with the same ID and arguments does nothing for
+    /// 60 seconds. You can use one handle to take permits and to settle them.
     #[must_use]
     pub fn with_call_id(&self, id: &str) -> Self {
         DistributedRateLimiter { call_id: Some(Digest::of(id)), ..self.clone() }
@@ -263,7 +277,8 @@ impl ResourceHandle for DistributedRateLimiter {
     }
 }
 
-/// Only `reset` carries the idempotency key. Calls for permits use [`DistributedRateLimiter::with_call_id`].
+/// Only `reset` and `settle` carry the idempotency key. Calls for permits use
+/// [`DistributedRateLimiter::with_call_id`].
 impl Keyable for DistributedRateLimiter {
     fn keyed(&self, request: &KeyedRequest) -> Self {
         DistributedRateLimiter { keyed: Some(request.clone()), ..self.clone() }

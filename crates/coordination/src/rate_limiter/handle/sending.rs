@@ -9,9 +9,9 @@ use atomix_resource::{Consistency, Handle, LocalTime, ResourceError};
 use futures_lite::future::yield_now;
 use parking_lot::Mutex;
 
-use super::Decision;
 use super::forecast::{Forecast, Step, Ticket};
 use super::own_id::OwnId;
+use super::{Decision, measuring};
 use crate::rate_limiter::error::RateLimitError;
 use crate::rate_limiter::op::{Acquire, Call, Peek, PeekCall, Ruling};
 use crate::rate_limiter::rate::milliseconds;
@@ -49,6 +49,11 @@ impl Shared {
 
     pub(super) fn now(&self) -> LocalTime {
         self.handle().session().now()
+    }
+
+    /// Counts a decided call in the metrics.
+    pub(super) fn count(&self, is_permitted: bool) {
+        measuring::count(&**self.handle().session(), self.handle().path(), is_permitted);
     }
 
     /// Immediately reads a call's bucket. If the servers need a second read, its ticket is returned too.
@@ -102,7 +107,7 @@ impl Shared {
         let now = self.now();
         match ruling {
             Ok(ruling) => Ok(self.forecast.lock().after_write(&acquire, ticket, ruling, now)),
-            Err(Denied::Refused(Refusal::TimedOut)) => Ok(Decision::rejected(0, GRACE)),
+            Err(Denied::Refused(Refusal::TimedOut)) => Ok(Decision::rejected(0, GRACE, GRACE)),
             Err(denied) => Err(RateLimitError::of(denied)),
         }
     }
@@ -123,7 +128,7 @@ impl Shared {
             // The read only saves a write, and a write that waits can outlast the session.
             Some(Err(_)) if may_wait => Ok(forecast.write(&acquire.call, now)),
             Some(Err(error)) => Err(error),
-            None => Ok(Step::Return(Decision::rejected(0, GRACE))),
+            None => Ok(Step::Return(Decision::rejected(0, GRACE, GRACE))),
         }
     }
 

@@ -10,7 +10,7 @@ use crate::rate_limiter::op::{Call, Digest};
 
 /// How long the ID of a permitted call is remembered. An idempotency record lasts ten minutes, which would
 /// take too much memory at a limiter's call rates. Forgetting an ID is safe, because a second charge only
-/// makes the limiter stricter.
+/// makes the limiter stricter. That isn't true of a refund, so the gateway settles with ordinary records.
 const ID_KEPT_MS: u64 = 60_000;
 /// An ID that is part of a series is remembered until its bucket is full again, but at most for this long. It
 /// replaces the earlier IDs of its series, so such IDs take little memory at any call rate.
@@ -112,9 +112,30 @@ impl Ledger {
     /// Takes the permits of a call that wasn't charged before, and returns the bucket afterward.
     pub(super) fn charge(&mut self, buckets: Buckets, call: Call, now: ClusterTime) -> Bucket {
         let bucket = self.bucket(buckets, &call).unwrap_or_default().charged(call.rate, call.cost, now);
+        self.record(buckets, call, bucket, now);
+        bucket
+    }
+
+    /// Corrects a charge of `call.cost` permits to `actual`, for a call that wasn't settled before.
+    pub(super) fn settle(&mut self, buckets: Buckets, call: Call, actual: u64, now: ClusterTime) {
+        match self.bucket(buckets, &call) {
+            // The bucket is full, and storing it would take space even at the quota.
+            None if actual <= call.cost => self.remember_id(buckets, call, now, now),
+            bucket => {
+                let bucket = bucket.unwrap_or_default().settled(call.rate, call.cost, actual, now);
+                self.record(buckets, call, bucket, now);
+            }
+        }
+    }
+
+    fn record(&mut self, buckets: Buckets, call: Call, bucket: Bucket, now: ClusterTime) {
         let name = buckets.name(&call);
         let fits = self.accounts.contains_key(&name) || self.count_buckets(name) < BUCKETS_PER_KEY;
         self.store(if fits { name } else { call.key }, bucket);
+        self.remember_id(buckets, call, bucket.full_at, now);
+    }
+
+    fn remember_id(&mut self, buckets: Buckets, call: Call, full_at: ClusterTime, now: ClusterTime) {
         if let Some(id) = call.id {
             let mut kept_ms = ID_KEPT_MS;
             if let Some(earlier) = id.earlier_in_series().filter(|_| buckets == Buckets::PerPeriod) {
@@ -122,13 +143,12 @@ impl Ledger {
                     self.ids.remove(&id);
                     self.by_due.remove(&(due, Item::Id(id)));
                 }
-                kept_ms = bucket.full_at.0.saturating_sub(now.0).clamp(ID_KEPT_MS, SERIES_KEPT_MS);
+                kept_ms = full_at.0.saturating_sub(now.0).clamp(ID_KEPT_MS, SERIES_KEPT_MS);
             }
             let due = sweep_after(ClusterTime(now.0.saturating_add(kept_ms)));
             self.ids.insert(id, due);
             self.by_due.insert((due, Item::Id(id)));
         }
-        bucket
     }
 
     fn store(&mut self, name: Digest, bucket: Bucket) {
@@ -138,7 +158,7 @@ impl Ledger {
                 account.bucket = bucket;
                 return;
             }
-            // A faster rate can fill the bucket long before the planned check.
+            // A faster rate or a refund can fill the bucket long before the planned check.
             Some(account) => _ = self.by_due.remove(&(account.due, Item::Bucket(name))),
             None => self.keys += usize::from(self.count_buckets(name) == 0),
         }

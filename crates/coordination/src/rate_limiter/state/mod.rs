@@ -1,8 +1,7 @@
 //! The replicated state of a rate limiter (L34).
 //!
 //! A call is charged in the log entry that permits it, even if it had to wait. A waiting call that is
-//! canceled therefore costs nothing, and permits never have to be given back. One timer serves all lines and
-//! removes all idle buckets.
+//! canceled therefore costs nothing. One timer serves all lines and removes all idle buckets.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -24,7 +23,7 @@ use self::ledger::{BUCKET_SIZE, ID_SIZE, Ledger};
 use self::lines::Lines;
 use super::op::{
     Acquire, Call, Digest, Inspect, Inspection, Leave, Peek, PeekCall, RateLimiterOperations, Reset, Ruling,
-    Standing,
+    Settle, Standing, Take,
 };
 
 /// The maximum number of waiting calls that one log entry serves or removes.
@@ -223,9 +222,18 @@ impl RateLimiter {
     /// Reports no growth for a known bucket, so that its calls are still decided when the quota and its
     /// reserve are full.
     fn size_change(&self, measure: Measure, _: Caller, command: u16, body: &Bytes) -> Option<SizeChange> {
-        let body = (command == Acquire::NUMBER).then_some(body)?;
-        let Acquire { call, wait_ms } = postcard::from_bytes(body).ok()?;
-        let is_new = self.ledger.bucket(Buckets::PerPeriod, &call).is_none();
+        let (call, wait_ms, is_charge) = match command {
+            Acquire::NUMBER => {
+                postcard::from_bytes(body).map(|Acquire { call, wait_ms }| (call, wait_ms, true))
+            }
+            Take::NUMBER => postcard::from_bytes(body).map(|Take { call }| (call, 0, true)),
+            Settle::NUMBER => {
+                postcard::from_bytes(body).map(|Settle { call, actual }| (call, 0, actual > call.cost))
+            }
+            _ => return None,
+        }
+        .ok()?;
+        let is_new = is_charge && self.ledger.bucket(Buckets::PerPeriod, &call).is_none();
         let parts = [
             (is_new, BUCKET_SIZE),
             (call.id.is_some_and(|id| self.ledger.is_additional(id)), ID_SIZE),
@@ -268,6 +276,25 @@ impl Apply<Acquire> for RateLimiter {
         };
         self.set_timer(cx);
         verdict
+    }
+}
+
+impl Apply<Take> for RateLimiter {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Take { call }: Take) -> Result<Standing, Standing> {
+        match Apply::<Acquire>::apply(self, cx, Acquire { call, wait_ms: 0 }) {
+            Verdict::Granted(Ruling { is_permitted: true, standing }) => Ok(standing),
+            _ => Err(self.standing(Buckets::of(cx), &call, cx.time())),
+        }
+    }
+}
+
+impl Apply<Settle> for RateLimiter {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Settle { call, actual }: Settle) {
+        if call.rate.check(1).is_ok() && !self.ledger.was_charged(call.id) {
+            self.ledger.settle(Buckets::of(cx), call, actual, cx.time());
+            self.plan_all(cx, call.key);
+            self.set_timer(cx);
+        }
     }
 }
 

@@ -1,6 +1,9 @@
 //! Tests the rate limiter through its handle, and pins the encoding of its operations and its state.
 
 mod floods;
+#[cfg(feature = "tower")]
+mod layer;
+mod metered;
 mod model;
 mod rates;
 mod recovery;
@@ -157,6 +160,8 @@ fn released_operations_and_states_never_change() {
     let expected = [&call_bytes[..], &[5, 6], &[7; 32], &[0]].concat();
     assert_eq!(postcard::to_allocvec(&asked).unwrap(), expected);
     assert_eq!(postcard::to_allocvec(&PeekCall { call }).unwrap(), call_bytes);
+    let metered = (Take { call }, Settle { call, actual: 4 });
+    assert_eq!(postcard::to_allocvec(&metered).unwrap(), [&call_bytes[..], &call_bytes, &[4]].concat());
     assert_eq!(call.bucket().0[..], [&[7; 11][..], &[0, 0, 0, 1, 44]].concat());
     assert_eq!(key.start_series().0[..], [&[255; 4][..], &[7; 8], &[0; 4]].concat());
 

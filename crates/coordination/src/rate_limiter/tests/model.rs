@@ -1,5 +1,8 @@
 //! Checks the rate limiter against a model that refills its buckets one millisecond at a time.
 
+use atomix_resource::transaction::{Transaction, TransactionError};
+use atomix_resource::{Handle, Sharing};
+
 use super::*;
 
 /// All rates have this period, so the model can count in quarters of a permit.
@@ -27,7 +30,7 @@ impl Key {
         if self.line.is_empty() {
             let after =
                 |ms| Key { charge: (self.charge.0, self.charge.1, self.charge.2 + ms), line: Vec::new() };
-            return (0..100).find(|ms| after(*ms).fits(call)).unwrap();
+            return (0..10_000).find(|ms| after(*ms).fits(call)).unwrap();
         }
         let costs = self.line.iter().map(|(_, ahead)| ahead.cost).sum::<u64>() + call.cost;
         let needed = self.missing(call.rate) + costs * PERIOD_MS;
@@ -35,7 +38,7 @@ impl Key {
     }
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Model {
     keys: [Key; 2],
     charged: Vec<Digest>,
@@ -73,12 +76,46 @@ impl Model {
         }
     }
 
+    fn hurry(&mut self, number: usize, call: Call) {
+        for (_, Call { rate, .. }) in &mut self.keys[number].line {
+            (rate.limit, rate.burst) = (rate.limit.max(call.rate.limit), rate.burst.max(call.rate.burst));
+        }
+        self.serve();
+    }
+
+    /// Takes the permits of all calls in one transaction. A rejection must leave no trace, even in the lines.
+    fn take_all(&mut self, handle: &Handle<RateLimiter>, calls: [(usize, Call); 2]) {
+        let (mut after, transaction) = (self.clone(), Transaction::new());
+        let first_rejected = calls.iter().position(|&(number, call)| {
+            after.hurry(number, call);
+            let is_blocked = !after.was_charged(call) && !after.keys[number].line.is_empty();
+            is_blocked || !after.charge(number, call)
+        });
+        for (_, call) in calls {
+            handle.within(&transaction).try_effect("take", &Take { call }, |_| String::new());
+        }
+        match (ready(transaction.commit()), first_rejected) {
+            (Ok(_), None) => *self = after,
+            (Err(TransactionError::Refused(part, _)), Some(position)) => {
+                assert_eq!(part.number(), position + 1)
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn settle(&mut self, client: &Client<RateLimiter>, number: usize, call: Call, actual: u64) {
+        client.run(Settle { call, actual });
+        if !self.was_charged(call) {
+            let key = &mut self.keys[number];
+            let missing = (key.missing(call.rate) + actual * PERIOD_MS).saturating_sub(call.cost * PERIOD_MS);
+            key.charge = (missing, call.rate.limit, 0);
+            self.charged.extend(call.id);
+        }
+    }
+
     fn acquire(&mut self, client: &Client<RateLimiter>, number: usize, call: Call, wait_ms: u64) {
         if !self.is_old {
-            for (_, Call { rate, .. }) in &mut self.keys[number].line {
-                (rate.limit, rate.burst) = (rate.limit.max(call.rate.limit), rate.burst.max(call.rate.burst));
-            }
-            self.serve();
+            self.hurry(number, call);
         }
         let needed_ms = if self.was_charged(call) { 0 } else { self.keys[number].needed_ms(call) };
         let verdict = client.run(Acquire { call, wait_ms });
@@ -96,6 +133,8 @@ impl Model {
         let key = &self.keys[number];
         let free = (call.rate.burst * PERIOD_MS).saturating_sub(key.missing(call.rate)) / PERIOD_MS;
         assert_eq!(standing.remaining(call.rate, standing.time), if key.line.is_empty() { free } else { 0 });
+        let full_after = standing.full_after(call.rate, standing.time);
+        assert_eq!(full_after, Duration::from_millis(key.needed_ms(Call { cost: call.rate.burst, ..call })));
     }
 }
 
@@ -114,13 +153,15 @@ fn served(client: &Client<RateLimiter>) -> Vec<Sequence> {
 // Rule: L34
 #[test]
 fn a_rate_limiter_does_what_its_model_does() {
-    let weights = [("Acquire", 20), ("Leave", 3), ("Advance", 10), ("EndSession", 1)];
+    let weights =
+        [("Acquire", 20), ("Take", 5), ("Settle", 5), ("Leave", 3), ("Advance", 10), ("EndSession", 1)];
     test_histories::check(RateLimiterOperations::LIST, &weights, |setup, steps| {
         let is_old = setup.one_in(3);
         let registry = || if is_old { old_registry() } else { crate::register(Registry::new()) };
         let loopback = Loopback::new(registry()).audit::<RateLimiter>();
         let observer = Client::<RateLimiter>::open(&loopback, &());
         let mut client = Client::<RateLimiter>::open(&loopback, &());
+        let joint = ready(Handle::open(&loopback.session(), "/r", &(), Sharing::Shared)).unwrap();
         let mut model = Model { is_old, ..Model::default() };
         for step in steps {
             let number = step.index(2);
@@ -132,6 +173,12 @@ fn a_rate_limiter_does_what_its_model_does() {
             let line = &mut model.keys[number].line;
             match step.name {
                 "Acquire" => model.acquire(&client, number, call, step.pick(&[0, 0, 5, u64::MAX])),
+                "Take" | "Settle" if is_old => {}
+                "Take" => {
+                    let other = Call { key: Digest([1 - number as u8; 16]), cost: 1, id: None, rate };
+                    model.take_all(&joint, [(number, call), (1 - number, other)]);
+                }
+                "Settle" => model.settle(&client, number, call, step.below(7)),
                 "Leave" => {
                     let request = step.request(line.get(step.index(2)).map(|(request, _)| *request));
                     let lines = model.keys.iter_mut().map(|key| &mut key.line);

@@ -29,6 +29,15 @@ pub(super) fn rate_limiter() -> Table {
             writes acquire: limiter.acquire("key", 1).await?;
             waits acquire: { limiter.acquire("key", 1).await?; limiter.acquire("key", BURST).await? };
             writes acquire_for: assert!(limiter.acquire_for("key", 1, x.time()).await?.is_permitted());
+            writes try_acquire_all: {
+                let limits = [(&**limiter, "other", 1), (&**limiter, "key", 1)];
+                assert!(DistributedRateLimiter::try_acquire_all(&limits).await?.is_permitted());
+            };
+            calls try_acquire_all: {
+                let limits = [(&**limiter, "other", 1), (&**limiter, "key", BURST)];
+                DistributedRateLimiter::try_acquire_all(&limits).await?.retry_after()
+            };
+            writes settle: limiter.settle("key", 1, 2).await?;
             calls peek: limiter.peek("key", 1).await?.remaining();
             writes reset: limiter.reset("key").await?;
             calls inspect: limiter.inspect().await?;

@@ -126,7 +126,7 @@ async fn store(atomix: &Atomix, work: &Work, keys: &[String]) -> Result<()> {
             try_join_all(keys.iter().map(|key| set.add(key))).await?;
         }
         Operation::ValueGet => atomix.value::<String>(path).await?.set(value).await?,
-        Operation::RateLimit => {
+        Operation::RateLimit | Operation::MeteredCall => {
             let limiter = atomix.rate_limiter(path, rate()).await?;
             try_join_all(keys.iter().map(|key| limiter.try_acquire(key, 1))).await?;
         }

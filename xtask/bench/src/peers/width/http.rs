@@ -96,6 +96,17 @@ fn requests(work: &Work) -> Vec<Request<'_>> {
             let target = format!("{}&limit=1&period_ms=60000&burst={BURST}", keyed("rate-limiters/acquire"));
             vec![("POST", target, empty(), Times(r#""permitted":true"#, 1))]
         }
+        MeteredCall => {
+            let rate = format!(r#""key":"{key}","limit":1,"period_ms":60000,"burst":{BURST}"#);
+            let limits = format!(
+                r#"{{"limits":[{{"path":"{path}/requests",{rate}}},{{"path":"{path}",{rate},"cost":2}}]}}"#
+            );
+            let amounts = format!("&limit=1&period_ms=60000&burst={BURST}&estimated=2&actual=1");
+            vec![
+                ("POST", "/v1/rate-limiters/acquire-all".into(), limits, Times(r#""permitted":true"#, 3)),
+                ("POST", keyed("rate-limiters/settle") + &amounts, empty(), Success),
+            ]
+        }
         WriteKeys | ReadKeys | AddToCounters => {
             vec![("POST", "/v1/transactions".into(), work.transaction(), work.transaction_result())]
         }

@@ -15,7 +15,7 @@ pub(super) async fn measure(atomix: &Atomix, work: &Work) -> Result<Latency> {
         Put | Get | Update | List | Watch | Sync | WriteKeys | ReadKeys => Box::pin(map(atomix, work)).await,
         PutBinary | MultimapPut | MultimapGet | SetAdd | SetContains | ValueSet | ValueGet | CounterAdd
         | NextId | AddToCounters => Box::pin(data(atomix, work)).await,
-        Lock | ReadLock | Semaphore | Election | Latch | Barrier | RateLimit | ShardOwner => {
+        Lock | ReadLock | Semaphore | Election | Latch | Barrier | RateLimit | MeteredCall | ShardOwner => {
             Box::pin(coordination(atomix, work)).await
         }
         Publish | BusRequest | Join | Members | PushAndPop => Box::pin(messaging(atomix, work)).await,
@@ -172,6 +172,17 @@ async fn coordination(atomix: &Atomix, work: &Work) -> Result<Latency> {
         RateLimit => {
             let limiter = atomix.rate_limiter(path, rate()).await?;
             work.time(async || Ok(limiter.try_acquire(key, 1).await?.is_permitted())).await
+        }
+        MeteredCall => {
+            let tokens = atomix.rate_limiter(path, rate()).await?;
+            let requests = atomix.rate_limiter(&format!("{path}/requests"), rate()).await?;
+            work.time(async || {
+                let limits = [(&requests, &**key, 1), (&tokens, &**key, 2)];
+                let decision = atomix::DistributedRateLimiter::try_acquire_all(&limits).await?;
+                tokens.settle(key, 2, 1).await?;
+                Ok(decision.is_permitted())
+            })
+            .await
         }
         _ => {
             let shards = atomix.shards::<String>(path, *count as u32).await?;

@@ -1,7 +1,8 @@
 //! A workload for rate limiters, in which all clients compete for the same keys.
 //!
 //! The checker knows only when each permitted call started and returned, by the simulator's true time. No
-//! interval may contain more permits than the limiter's documented bound, whatever happens to the leader.
+//! interval may contain more permits than the limiter's documented bound, whatever happens to the leader. A
+//! refund raises that bound if it may have arrived in the interval, and an overrun lowers it if it surely did.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,6 +17,10 @@ use crate::sim::checks::{Check, Invariant};
 use crate::sim::run::settings::{DRIFT, MILLISECOND, SECOND, Time};
 
 const LIMITER: &str = "/sim/current/rate-limiter";
+/// A second limiter, for the calls that have several limits.
+const TOKENS: &str = "/sim/current/token-limiter";
+/// The key at [`TOKENS`] whose calls are settled afterward.
+const METERED: &str = "metered";
 /// A key for which all calls pass the run's rate.
 const SHARED: &str = "shared";
 /// A key for which some calls pass a lower limit and burst, as an application's next release might.
@@ -30,6 +35,8 @@ pub(super) const CALLERS: usize = 2;
 pub(crate) struct Ledger {
     /// The calls of each key, ordered by their start.
     calls: BTreeMap<&'static str, Vec<Permitted>>,
+    /// The settlements for [`METERED`].
+    settlements: Vec<Settlement>,
     /// How often three clients together have nearly reached the bound. Until then, the check proves little.
     pub(crate) close_calls: u64,
 }
@@ -39,6 +46,28 @@ struct Permitted {
     start: Time,
     cost: u64,
     client: u64,
+}
+
+#[derive(Clone, Copy)]
+struct Settlement {
+    start: Time,
+    /// `None` while the settlement may still take effect.
+    end: Option<Time>,
+    /// The actual cost minus the estimated one.
+    difference: i64,
+}
+
+impl Settlement {
+    /// Returns the least that this settlement has charged between `from` and the permit of a call that started
+    /// at `last_start`.
+    fn least_charge(self, from: Time, last_start: Time) -> i64 {
+        let counts = if self.difference < 0 {
+            self.end.is_none_or(|end| end >= from)
+        } else {
+            self.start > from && self.end.is_some_and(|end| end < last_start)
+        };
+        if counts { self.difference } else { 0 }
+    }
 }
 
 /// Permits per second, and the size of a burst.
@@ -61,6 +90,10 @@ impl Ledger {
     /// A restore brings back the permits that were used after the backup.
     pub(super) fn restored(&mut self) {
         self.calls.clear();
+        // It also undoes the overruns. Refunds remain, because one that is in flight may still arrive.
+        self.settlements
+            .iter_mut()
+            .for_each(|settlement| settlement.difference = settlement.difference.min(0));
     }
 
     /// Adds a call that has just returned, and checks every interval that ends now.
@@ -72,7 +105,9 @@ impl Ledger {
             permits += first.cost;
             clients.insert(first.client);
             let interval = now - first.start;
-            let bound = limit.bound(interval);
+            let settlements = self.settlements.iter().filter(|_| key == METERED);
+            let settled: i64 = settlements.map(|it| it.least_charge(first.start, call.start)).sum();
+            let bound = limit.bound(interval) - settled as f64;
             check!(
                 Invariant::ResourceGuarantees,
                 permits as f64 <= bound,
@@ -92,8 +127,9 @@ impl User {
         let (per_second, burst) = self.settings.additions.rate_limit;
         let rate = Rate::per_second(per_second).with_burst(burst);
         let limiter = DistributedRateLimiter::open(&self.session, LIMITER, rate).await?;
+        let tokens = DistributedRateLimiter::open(&self.session, TOKENS, rate).await?;
         for _ in 0..ROUNDS {
-            match self.random.below(12) {
+            match self.random.below(16) {
                 0 => self.use_own_bucket(&limiter).await?,
                 1 => self.read_limiter(&limiter).await?,
                 2 | 3 => self.ask_limiter(&limiter, MIXED, burst, client).await?,
@@ -101,6 +137,8 @@ impl User {
                     let stricter = Rate::per_second(per_second.div_ceil(3)).with_burst(1);
                     self.ask_limiter(&limiter.with_rate(stricter), MIXED, 1, client).await?;
                 }
+                5 => self.use_own_buckets(&limiter, &tokens).await?,
+                6..=8 => self.make_metered_call(&limiter, &tokens, client).await?,
                 _ => self.ask_limiter(&limiter, SHARED, burst, client).await?,
             }
             self.think().await?;
@@ -146,6 +184,69 @@ impl User {
         Ok(())
     }
 
+    /// Takes a request and an estimate together, and then settles the estimate.
+    async fn make_metered_call(
+        &mut self,
+        requests: &DistributedRateLimiter,
+        tokens: &DistributedRateLimiter,
+        client: u64,
+    ) -> Pass {
+        let (per_second, burst) = self.settings.additions.rate_limit;
+        let (estimated, actual) = (self.random.range(1, burst), self.random.below(2 * burst));
+        let (start, restores) = {
+            let results = self.results.lock();
+            (results.now, results.restores)
+        };
+        let limits = [(requests, SHARED, 1), (tokens, METERED, estimated)];
+        if !DistributedRateLimiter::try_acquire_all(&limits).await?.is_permitted() {
+            return Ok(());
+        }
+        let position = {
+            let results = &mut *self.results.lock();
+            let (now, ledger) = (results.now, &mut results.permits);
+            for (_, key, cost) in limits.into_iter().filter(|_| results.restores == restores) {
+                ledger.add(key, Permitted { start, cost, client }, now, Limit { per_second, burst })?;
+            }
+            let difference = actual as i64 - estimated as i64;
+            ledger.settlements.push(Settlement { start: now, end: None, difference });
+            ledger.settlements.len() - 1
+        };
+        tokens.settle(METERED, estimated, actual).await?;
+        let results = &mut *self.results.lock();
+        results.permits.settlements[position].end = Some(results.now);
+        Ok(())
+    }
+
+    /// Like [`User::use_own_bucket`], but checks that a rejected call takes none of its limits, and that each
+    /// settlement is applied exactly once.
+    async fn use_own_buckets(
+        &mut self,
+        requests: &DistributedRateLimiter,
+        tokens: &DistributedRateLimiter,
+    ) -> Pass {
+        let rate = Rate::new(1, Duration::from_hours(1_000)).with_burst(9);
+        let (requests, tokens) = (requests.with_rate(rate), tokens.with_rate(rate));
+        let key = self.random.next().to_string();
+        let restores = self.results.lock().restores;
+        let take = async |cost| {
+            let joint =
+                DistributedRateLimiter::try_acquire_all(&[(&requests, &key, 1), (&tokens, &key, cost)]);
+            joint.await.map(|it| (it.is_permitted(), it.limits()[0].remaining(), it.limits()[1].remaining()))
+        };
+        let before = [take(8).await?, take(2).await?];
+        tokens.settle(&key, 8, 5).await?;
+        let refunded = take(1).await?;
+        tokens.settle(&key, 1, 2).await?;
+        let told = (before, refunded, take(1).await?);
+        let is_right = told == ([(true, 8, 1), (false, 8, 1)], (true, 7, 3), (true, 6, 1));
+        let is_restored = self.results.lock().restores != restores;
+        Ok(check!(
+            Invariant::ResourceGuarantees,
+            is_right || is_restored,
+            "two buckets of its own: {told:?}"
+        )?)
+    }
+
     /// Uses a key of its own, which doesn't refill during the run. Each call is charged exactly once, even if
     /// the client has to resend it.
     async fn use_own_bucket(&mut self, limiter: &DistributedRateLimiter) -> Pass {
@@ -186,5 +287,22 @@ mod tests {
         assert!(!passes(&[(0, 0), (900, 900), (900, 900), (900, 900)]), "an idle key saves up only a burst");
         assert!(passes(&[(900, 900), (900, 900), (0, 900)]), "a slow call may have been permitted long ago");
         assert!(!passes(&[(10, 10), (20, 20), (0, 30)]), "calls can overtake each other");
+    }
+
+    #[test]
+    fn settlements_move_the_bound() {
+        // A call takes the first of two permits at 0 ms, and another one takes `cost` at 30 ms.
+        let passes = |start, end: Option<Time>, difference, cost| {
+            let settlement =
+                Settlement { start: start * MILLISECOND, end: end.map(|end| end * MILLISECOND), difference };
+            let mut ledger = Ledger { settlements: vec![settlement], ..Ledger::default() };
+            [(0, 1), (30 * MILLISECOND, cost)].into_iter().all(|(start, cost)| {
+                let limit = Limit { per_second: 10, burst: 2 };
+                ledger.add(METERED, Permitted { start, cost, client: 0 }, start, limit).is_ok()
+            })
+        };
+        assert!(passes(10, Some(20), -1, 2) && passes(10, None, -1, 2) && !passes(10, Some(20), 0, 2));
+        assert!(!passes(10, Some(20), 1, 1), "an overrun must be waited out");
+        assert!(passes(10, None, 1, 1), "but only once it has arrived");
     }
 }

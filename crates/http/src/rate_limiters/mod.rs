@@ -3,6 +3,8 @@
 //! A limiter remembers the `Idempotency-Key` of a permitted call itself. An ordinary idempotency record would
 //! put every rejection into the log, and would limit a caller to about a thousand calls per second.
 
+mod joint;
+
 use std::time::Duration;
 
 use atomix::coordination::rate_limiter::Decision;
@@ -28,18 +30,26 @@ const MAX_WAIT: Duration = Duration::from_secs(3_600);
 pub(crate) fn routes() -> Routes {
     Routes::new()
         .routes(routes!(acquire_rate_limit))
+        .routes(routes!(joint::acquire_rate_limits))
         .routes(routes!(peek_rate_limit))
         .routes(routes!(get_rate_limiter))
 }
 
 /// Returns the routes that use ordinary idempotency records.
 pub(crate) fn recorded_routes() -> Routes {
-    Routes::new().routes(routes!(reset_rate_limit))
+    Routes::new().routes(routes!(reset_rate_limit)).routes(routes!(settle_rate_limit))
 }
 
-/// Declares the parameters of a call, followed by those of one route. Serde can't flatten a struct that
+/// Returns the rate that a request describes, if it can ever permit `cost`.
+fn checked_rate(limit: u64, period_ms: u64, burst: Option<u64>, cost: u64) -> Result<Rate> {
+    let rate = Rate::new(limit, Duration::from_millis(period_ms)).with_burst(burst.unwrap_or(limit));
+    rate.check(cost).map_err(Problem::malformed)?;
+    Ok(rate)
+}
+
+/// Declares a key and a rate, followed by the parameters of one route. Serde can't flatten a struct that
 /// denies unknown fields.
-macro_rules! call_params {
+macro_rules! rate_params {
     ($name:ident { $($extra:tt)* }) => {
         #[derive(Deserialize, IntoParams)]
         #[serde(deny_unknown_fields)]
@@ -57,18 +67,25 @@ macro_rules! call_params {
             /// How many permits a key can save up. The default is `limit`.
             #[param(minimum = 1, maximum = 9007199254740991_u64)]
             burst: Option<u64>,
+            $($extra)*
+        }
+    };
+}
+
+/// Like `rate_params`, but also declares a cost.
+macro_rules! call_params {
+    ($name:ident { $($extra:tt)* }) => {
+        rate_params!($name {
             /// How many permits the call needs. The default is 1, and the maximum is `burst`.
             #[param(minimum = 1)]
             cost: Option<u64>,
             $($extra)*
-        }
+        });
 
         impl $name {
             fn rate_and_cost(&self) -> Result<(Rate, u64)> {
-                let rate = Rate::new(self.limit, Duration::from_millis(self.period_ms));
-                let (rate, cost) = (rate.with_burst(self.burst.unwrap_or(self.limit)), self.cost.unwrap_or(1));
-                rate.check(cost).map_err(Problem::malformed)?;
-                Ok((rate, cost))
+                let cost = self.cost.unwrap_or(1);
+                Ok((checked_rate(self.limit, self.period_ms, self.burst, cost)?, cost))
             }
         }
     };
@@ -79,6 +96,12 @@ call_params!(Acquire {
     /// Waits in line if the call's turn is expected within this time, which counts as at most one hour.
     /// Otherwise, the call is rejected immediately. Closing the connection cancels the wait.
     wait_ms: Option<u64>,
+});
+rate_params!(Settle {
+    /// How many permits the call took.
+    estimated: u64,
+    /// How many permits the call should have taken, which may be more than `burst`.
+    actual: u64,
 });
 
 #[derive(Deserialize, IntoParams)]
@@ -110,12 +133,18 @@ struct RateDecision {
     remaining: u64,
     /// How long to wait before you repeat a rejected call. It is 0 if the call is permitted.
     retry_after_ms: u64,
+    /// How long the key's permits take to refill completely if no further calls arrive.
+    full_after_ms: u64,
 }
 
 impl From<Decision> for RateDecision {
     fn from(decision: Decision) -> Self {
-        let retry_after_ms = milliseconds(decision.retry_after());
-        RateDecision { permitted: decision.is_permitted(), remaining: decision.remaining(), retry_after_ms }
+        RateDecision {
+            permitted: decision.is_permitted(),
+            remaining: decision.remaining(),
+            retry_after_ms: milliseconds(decision.retry_after()),
+            full_after_ms: milliseconds(decision.full_after()),
+        }
     }
 }
 
@@ -129,7 +158,17 @@ struct RateLimiterStatus {
 }
 
 fn problem_of(error: RateLimitError) -> Problem {
-    if error == RateLimitError::QueueFull { Problem::new(Code::Limit, error) } else { error.into() }
+    match error {
+        RateLimitError::QueueFull => Problem::new(Code::Limit, error),
+        RateLimitError::InvalidLimits(_) => Problem::malformed(error),
+        other => other.into(),
+    }
+}
+
+/// Returns the ID under which the limiters remember a request that has an idempotency key.
+fn call_id(caller: &Caller, parts: &Parts) -> Result<Option<String>> {
+    // A key contains no spaces, so two callers can't produce the same ID.
+    Ok(optional_key(parts)?.map(|key| format!("{key} {}", caller.identity())))
 }
 
 /// Takes permits for a key, if its rate allows that.
@@ -148,8 +187,7 @@ async fn acquire_rate_limit(
     let (rate, cost) = params.rate_and_cost()?;
     let wanted_wait = Duration::from_millis(params.wait_ms.unwrap_or(0)).min(MAX_WAIT);
     let wait = if caller.full_share.is_some() { Duration::ZERO } else { wanted_wait };
-    // A key contains no spaces, so two callers can't produce the same ID.
-    let id = optional_key(&parts)?.map(|key| format!("{key} {}", caller.identity()));
+    let id = call_id(&caller, &parts)?;
     let acquire = |limiter: DistributedRateLimiter| {
         let limiter = id.as_ref().map(|id| limiter.with_call_id(id)).unwrap_or(limiter);
         let decision = limiter.with_rate(rate).acquire_for(&params.key, cost, wait);
@@ -180,6 +218,27 @@ async fn acquire_rate_limit(
     }
 }
 
+/// Corrects the charge for a call, once its actual cost is known.
+///
+/// If the call cost less than estimated, the key gets the difference back, up to its burst. If it cost more,
+/// the difference is charged even if the key has no permits, and later calls wait until it has refilled. You
+/// must settle each call only once. This request fails with `needs-upgrade` until all servers support it.
+#[utoipa::path(post, path = "/v1/rate-limiters/settle/{*path}", tag = "rate-limiters", params(At, Settle), responses(
+    (status = 204, description = "The difference was returned or charged"),
+))]
+async fn settle_rate_limit(
+    caller: Caller,
+    At(path): At,
+    Params(params): Params<Settle>,
+) -> Result<StatusCode> {
+    let rate = checked_rate(params.limit, params.period_ms, params.burst, 1)?;
+    let settle = |limiter: DistributedRateLimiter| {
+        let settled = limiter.with_rate(rate).settle(&params.key, params.estimated, params.actual);
+        async move { Ok(settled.await?) }
+    };
+    caller.create(&path, settle).await.map(|()| StatusCode::NO_CONTENT)
+}
+
 /// Returns whether a call would be permitted, without taking any permits.
 ///
 /// The result can miss up to one second of refill.
@@ -194,7 +253,8 @@ async fn peek_rate_limit(
     let ((rate, cost), key) = (params.rate_and_cost()?, &params.key);
     let peek =
         |limiter: DistributedRateLimiter| async move { Ok(limiter.with_rate(rate).peek(key, cost).await?) };
-    let unused = RateDecision { permitted: true, remaining: rate.burst(), retry_after_ms: 0 };
+    let unused =
+        RateDecision { permitted: true, remaining: rate.burst(), retry_after_ms: 0, full_after_ms: 0 };
     Ok(Json(caller.find(&path, peek).await?.map_or(unused, RateDecision::from)))
 }
 

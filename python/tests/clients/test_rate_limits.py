@@ -1,0 +1,55 @@
+"""Several rate limits at once, and costs that are settled afterward.
+
+Both limiters have a burst of 10, and don't refill during a scenario.
+"""
+
+import pytest
+
+from atomix_client import RateLimiter
+from tests.support.servers import until
+
+from .conftest import Launch
+from .network import Network
+from .server import Observer
+
+
+def limiter(observer: Observer, path: str) -> RateLimiter:
+    return observer.client.rate_limiter(path, 1, 3600, burst=10)
+
+
+@pytest.mark.without("shell")
+def test_a_call_takes_all_of_its_limits_once_or_none(
+    launch: Launch, network: Network, observer: Observer, path: str
+) -> None:
+    caller, tokens = launch().caller(), limiter(observer, f"{path}/tokens")
+    assert caller.call("acquire_all", key="k", requests=1, tokens=4) == [True, [9, 6]]
+    for _ in range(3):
+        assert caller.call("acquire_all", key="k", requests=1, tokens=7) == [False, [9, 6]]
+    # A native client hashes its keys, so the path is the only marker that every client sends.
+    with network.losing_responses(f"{path}/requests"):
+        caller.start("acquire_all", key="k", requests=1, tokens=4)
+        until(lambda: tokens.peek("k").remaining < 6)
+    assert caller.result() == [True, [8, 2]]
+    assert tokens.peek("k").remaining == 2
+
+
+def test_a_refund_ends_at_the_burst_and_an_overrun_blocks_later_calls(
+    launch: Launch, observer: Observer, path: str
+) -> None:
+    caller, tokens = launch().caller(), limiter(observer, f"{path}/tokens")
+    assert tokens.try_acquire("k", 8)
+    for estimated, actual, remaining in [(8, 3, 7), (9, 0, 10), (0, 25, 0), (25, 12, 0), (12, 9, 1)]:
+        caller.call("settle", key="k", estimated=estimated, actual=actual)
+        assert tokens.peek("k").remaining == remaining, (estimated, actual)
+
+
+@pytest.mark.without("rust", "shell")  # Their requests contain no text. The simulator loses their responses.
+def test_a_refund_whose_response_is_lost_is_applied_once(
+    launch: Launch, network: Network, observer: Observer, path: str
+) -> None:
+    caller, tokens = launch().caller(), limiter(observer, f"{path}/tokens")
+    assert tokens.try_acquire("k", 10)
+    with network.losing_responses("rate-limiters/settle"):
+        caller.start("settle", key="k", estimated=10, actual=7)
+        until(lambda: tokens.peek("k").remaining)
+    assert (caller.outcome(), tokens.peek("k").remaining) == ("ok", 3)
