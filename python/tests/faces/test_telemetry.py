@@ -172,7 +172,9 @@ async def test_calls_are_counted_by_kind_and_outcome(
     assert counts() == [count + 1 for count in before]
 
 
-async def test_the_decisions_of_rate_limiters_are_counted(atomix: Client, telemetry: Telemetry, path: str) -> None:
+async def test_the_decisions_of_rate_limiters_are_counted(
+    atomix: Client, telemetry: Telemetry, path: str
+) -> None:
     a, b = (atomix.rate_limiter(f"{path}/{name}", 3, 3600) for name in "ab")
     await a.acquire("k")
     for _ in range(2):

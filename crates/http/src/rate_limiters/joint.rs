@@ -21,7 +21,7 @@ use crate::request::json::Json;
 /// The limits that one call must stay within.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct RateLimits {
+pub(super) struct RateLimits {
     /// The limits. No two of them may have the same path, key and period.
     #[schema(min_items = 1, max_items = 16)]
     limits: Vec<RateLimit>,

@@ -1,13 +1,15 @@
 # Generated from aio/_rate_limiter.py by tools/generate.py. Don't edit.
 """Rate limiters."""
 
+from collections.abc import Iterable
 from uuid import UUID
 
-from .._core.limiting import Acquisition, decision_of
+from .._core.limiting import Acquisition, JointAcquisition, decision_of, joint_decision_of
 from .._core.link import Link
 from .._core.request import Reply, Request
 from .._errors import NotAcquired
-from .._records import Decision
+from .._measuring import count_limited_call
+from .._records import Decision, JointDecision
 from .._time import Duration, milliseconds, now, seconds
 from . import _bridge
 from ._handle import Handle, nothing, prepare_write, read, send_write, write
@@ -16,11 +18,11 @@ _MAX_COUNT = 2**53 - 1
 _LONGEST_PERIOD = 366 * 24 * 3600
 
 
-def _count(name: str, count: int) -> int:
+def _count(name: str, count: int, least: int = 1) -> int:
     if isinstance(count, bool) or not isinstance(count, int):
         raise TypeError(f"`{name}` is {count!r}, but must be an integer")
-    if not 1 <= count <= _MAX_COUNT:
-        raise ValueError(f"`{name}` is {count}, but must be from 1 to 2**53 - 1")
+    if not least <= count <= _MAX_COUNT:
+        raise ValueError(f"`{name}` is {count}, but must be from {least} to 2**53 - 1")
     return count
 
 
@@ -42,8 +44,8 @@ class RateLimiter(Handle):
 
     The limiter uses the cluster's time, so your machines' clocks don't matter. It doesn't store the rate,
     which is sent with each call, and it forgets a key once its bucket is full again. A key has a separate
-    bucket for each period, so two handles can enforce a limit per second and a limit per day. If you change
-    `period`, every key starts with a full bucket.
+    bucket for each period, so `try_acquire_all` can enforce a limit per second and a limit per day. If you
+    change `period`, every key starts with a full bucket.
 
     The client's own retries don't charge a call twice, unless an outage delays one by more than a minute.
     """
@@ -70,6 +72,7 @@ class RateLimiter(Handle):
         query = self._query(key, cost)
         limiters, call = self._link.local.limiters, (self.path, *query.values())
         if (rejection := limiters.recall(call)) is not None:
+            count_limited_call(self.path, is_permitted=False)
             # Let other work run, even if the application calls this method in a tight loop.
             _bridge.sleep(0)
             return rejection
@@ -77,7 +80,34 @@ class RateLimiter(Handle):
         reply = send_write(self._link, request)
         if not (decision := decision_of(reply)):
             limiters.remember(call, reply)
+        count_limited_call(self.path, is_permitted=decision.is_permitted)
         return decision
+
+    @staticmethod
+    def try_acquire_all(limits: Iterable[tuple["RateLimiter", str | int | UUID, int]]) -> JointDecision:
+        """Takes permits from several limits if all of them have enough, and otherwise takes none.
+
+        Each limit consists of a handle, a key and a cost, as in `[(requests, "acme", 1), (tokens, "acme",
+        800)]`. The result is true if the call is permitted. This method never waits, and doesn't overtake the
+        callers that are waiting in `acquire`.
+
+        Raises:
+            ValueError: There are no limits, the handles belong to different clients, or a cost is invalid.
+            NotDone: There are more than 16 limits, two of them have the same path, key and period, or not all
+                servers support this call yet.
+            Unavailable: The cluster didn't respond in time. You decide whether to go ahead without a permit.
+            Unknown: The call may have been charged. `Client.retry` finds out, if you call it within a minute.
+        """
+        calls = list(limits)
+        if not calls or any(limiter._link is not calls[0][0]._link for limiter, _, _ in calls):
+            raise ValueError("`limits` must have at least one limit, and all handles must be from one client")
+        request = JointAcquisition([{"path": it.path, **it._query(key, cost)} for it, key, cost in calls])
+        joint = write(calls[0][0]._link, request, joint_decision_of)
+        for (limiter, _, _), decision in zip(calls, joint.limits, strict=True):
+            # A rejection counts only at the limiters that caused it.
+            if decision.is_permitted == joint.is_permitted:
+                count_limited_call(limiter.path, is_permitted=joint.is_permitted)
+        return joint
 
     def acquire(self, key: str | int | UUID, cost: int = 1, *, timeout: Duration | None = None) -> None:
         """Waits until the bucket of `key` has `cost` permits, and takes them.
@@ -110,12 +140,36 @@ class RateLimiter(Handle):
             return
         request = Acquisition(self.path, self._query(key, cost), now() + wait)
         prepare_write(self._link, request, check)
-        check(_bridge.run(self._link.local.limiters.wait(request)))
+        reply = _bridge.run(self._link.local.limiters.wait(request))
+        count_limited_call(self.path, is_permitted=bool(reply and decision_of(reply)))
+        check(reply)
 
     def peek(self, key: str | int | UUID, cost: int = 1) -> Decision:
         """Returns whether `try_acquire` would permit this call now, without taking any permits."""
         request = Request("GET", f"rate-limiters/peek{self.path}", self._query(key, cost))
         return decision_of(read(self._link, request))
+
+    def settle(self, key: str | int | UUID, *, estimated: int, actual: int) -> None:
+        """Corrects the charge for a call that took `estimated` permits, once you know its `actual` cost.
+
+        If the call cost less, the difference goes back to the bucket of `key`, up to `burst`. If it cost
+        more, the difference is charged even if the bucket is empty, and later calls wait until it has
+        refilled. Either number may be zero or above `burst`.
+
+        The limiter doesn't check that you took `estimated` permits, so you must settle each call only once.
+        The client's own retries are applied once.
+
+        Raises:
+            NotDone: Not all servers support this call yet.
+            Unknown: The call may have been settled. Use `Client.retry` instead of settling it again.
+        """
+        amounts = {"estimated": _count("estimated", estimated, 0), "actual": _count("actual", actual, 0)}
+        query = {"key": _text(key), **self._rate, "burst": self._burst, **amounts}
+        try:
+            write(self._link, Request("POST", f"rate-limiters/settle{self.path}", query), nothing)
+        finally:
+            if actual < estimated:
+                self._link.local.limiters.note_reset()
 
     def reset(self, key: str | int | UUID) -> None:
         """Refills all buckets of `key`, for example after a successful login."""

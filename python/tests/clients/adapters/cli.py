@@ -95,7 +95,11 @@ class Adapter:
                     self.run("semaphore", "set", f"{self.path}/semaphore", f"--permits={command['permits']}")
                 )
             case "settle":
-                options = ["--rate=1/h", "--burst=10", *(f"--{it}={command[it]}" for it in ("estimated", "actual"))]
+                options = [
+                    "--rate=1/h",
+                    "--burst=10",
+                    *(f"--{it}={command[it]}" for it in ("estimated", "actual")),
+                ]
                 self.run("rate-limiter", "settle", f"{self.path}/tokens", command["key"], *options)
             case "schedule":
                 self.run("tasks", "schedule", f"{self.path}/tasks", "s", "tick", "--every=1s")

@@ -103,6 +103,12 @@ impl Model {
         }
     }
 
+    fn leave(&mut self, client: &Client<RateLimiter>, request: Sequence) {
+        let lines = self.keys.iter_mut().map(|key| &mut key.line);
+        let left: usize = lines.map(|line| line.extract_if(.., |it| it.0 == request).count()).sum();
+        assert_eq!(client.run(Leave { request }), left == 1);
+    }
+
     fn settle(&mut self, client: &Client<RateLimiter>, number: usize, call: Call, actual: u64) {
         client.run(Settle { call, actual });
         if !self.was_charged(call) {
@@ -181,10 +187,7 @@ fn a_rate_limiter_does_what_its_model_does() {
                 "Settle" => model.settle(&client, number, call, step.below(7)),
                 "Leave" => {
                     let request = step.request(line.get(step.index(2)).map(|(request, _)| *request));
-                    let lines = model.keys.iter_mut().map(|key| &mut key.line);
-                    let left: usize =
-                        lines.map(|line| line.extract_if(.., |it| it.0 == request).count()).sum();
-                    assert_eq!(client.run(Leave { request }), left == 1);
+                    model.leave(&client, request);
                 }
                 "Reset" => {
                     client.run(Reset { key });
