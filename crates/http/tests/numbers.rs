@@ -19,7 +19,7 @@ const COUNTS: &str = "grant server leader term lag total limit entries bytes com
     burst cost RateDecision.remaining RateLimiterStatus.keys RateLimiterStatus.waiting \
     ClusterQueue.tasks ClusterParticipantPage.next /v1/cluster/participants.page";
 /// Users' own numbers.
-const DATA: &str = "if_equals";
+const DATA: &str = "if_equals estimated actual";
 
 /// Returns whether a schema takes integers of more than 32 bits, and no text in their place.
 fn is_wide(schema: &Value) -> bool {

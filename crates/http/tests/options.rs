@@ -49,8 +49,8 @@ async fn routes_with(http: &Http, option: &str) -> Vec<Vec<Request>> {
             let parameters = operation["parameters"].as_array().map_or(&[][..], Vec::as_slice);
             let has = |name: &str| parameters.iter().any(|parameter| parameter["name"] == name);
             // The tests in `holding` have the routes that need a session. Those in `rate_limiters` have the
-            // route that recognizes a retry without replaying its response.
-            if !has(option) || has("Atomix-Session") || path.starts_with("/v1/rate-limiters/acquire/") {
+            // routes that recognize a retry without replaying its response.
+            if !has(option) || has("Atomix-Session") || path.starts_with("/v1/rate-limiters/acquire") {
                 continue;
             }
             let mut uris = vec![path.replace("{path}", operation["tags"][0].as_str().unwrap()) + "?"];

@@ -1,10 +1,14 @@
-//! Tests the routes for rate limiters.
+//! Tests the routes for rate limiters, and the tower layer during an outage.
 
 use std::time::Duration;
 
+use atomix::coordination::rate_limiter::{OnOutage, RateLimitLayer};
 use atomix::upgrade::Hold;
 use atomix::{Cluster, Rate};
 use atomix_http::Gateway;
+use axum::Router;
+use axum::http::StatusCode;
+use axum::routing::post;
 use serde_json::{Value, json};
 
 use crate::support::{Http, World, sleep_ms, timed};
@@ -160,4 +164,34 @@ async fn only_the_metered_calls_fail_while_an_upgrade_is_on_hold() {
     assert_eq!(http.post(ACQUIRE_ALL, limits(1)).await.problem(), (501, "needs-upgrade"));
     let overrun = format!("{SETTLE}&estimated=0&actual=1");
     assert_eq!(http.post(&overrun, "").await.problem(), (501, "needs-upgrade"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_layer_keeps_its_time_limit_in_an_outage_and_limits_again_afterward() {
+    let World { atomix, mut cluster, .. } = start().await;
+    let limiter = atomix.rate_limiter("/r", Rate::per_hour(100)).await.unwrap();
+    let patience = Duration::from_millis(300);
+    let apps = [(OnOutage::PermitAfter(patience), 204), (OnOutage::RejectAfter(patience), 503)].map(
+        |(choice, status)| {
+            let layer =
+                RateLimitLayer::new(limiter.clone(), choice, move |_| Some((format!("{choice:?}"), 100)));
+            let router = Router::new().route("/", post(async || StatusCode::NO_CONTENT)).route_layer(layer);
+            (Http::in_memory(router), status)
+        },
+    );
+    cluster.kill(0).await.unwrap();
+    // The second pause outlasts the session.
+    for pause in [0, 120_000] {
+        sleep_ms(pause).await;
+        for (app, status) in &apps {
+            let (reply, time) = timed(app.post("/", "")).await;
+            assert!(reply.status == *status && (300..310).contains(&time), "{reply:?} after {time} ms");
+        }
+    }
+    cluster.restart(0).await.unwrap();
+    sleep_ms(60_000).await;
+    for (app, _) in &apps {
+        app.post("/", "").await;
+        assert_eq!(app.post("/", "").await.status, 429);
+    }
 }

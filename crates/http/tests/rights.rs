@@ -267,3 +267,16 @@ async fn a_reader_can_neither_resize_nor_schedule_nor_change_a_multimap() {
         reader.get(&format!("/v1/{read}")).await.ok();
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_call_with_several_rate_limits_needs_the_right_for_each() {
+    let ruled = Ruled::new().await;
+    let (caller, _) = ruled.caller("writer", &[Right::Write], "/own").await;
+    let rate = atomix::Rate::per_hour(1);
+    let _other = ruled.manager.rate_limiter("/other", rate).await.unwrap();
+    let limit = |path| json!({"path": path, "key": "k", "limit": 1, "period_ms": 3_600_000});
+    let route = "/v1/rate-limiters/acquire-all";
+    let denied = caller.post(route, json!({"limits": [limit("/own"), limit("/other")]})).await;
+    assert_eq!(denied.problem(), (403, "forbidden"));
+    assert_eq!(caller.post(route, json!({"limits": [limit("/own")]})).await.ok()["permitted"], true);
+}

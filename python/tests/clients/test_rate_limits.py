@@ -11,6 +11,7 @@ from tests.support.servers import until
 from .conftest import Launch
 from .network import Network
 from .server import Observer
+from .writes import MARKER
 
 
 def limiter(observer: Observer, path: str) -> RateLimiter:
@@ -18,19 +19,13 @@ def limiter(observer: Observer, path: str) -> RateLimiter:
 
 
 @pytest.mark.without("shell")
-def test_a_call_takes_all_of_its_limits_once_or_none(
-    launch: Launch, network: Network, observer: Observer, path: str
-) -> None:
-    caller, tokens = launch().caller(), limiter(observer, f"{path}/tokens")
+def test_a_call_takes_all_of_its_limits_or_none(launch: Launch) -> None:
+    caller = launch().caller()
     assert caller.call("acquire_all", key="k", requests=1, tokens=4) == [True, [9, 6]]
     for _ in range(3):
         assert caller.call("acquire_all", key="k", requests=1, tokens=7) == [False, [9, 6]]
-    # A native client hashes its keys, so the path is the only marker that every client sends.
-    with network.losing_responses(f"{path}/requests"):
-        caller.start("acquire_all", key="k", requests=1, tokens=4)
-        until(lambda: tokens.peek("k").remaining < 6)
-    assert caller.result() == [True, [8, 2]]
-    assert tokens.peek("k").remaining == 2
+    assert caller.call("acquire_all", key="k", requests=10, tokens=6) == [False, [9, 6]]
+    assert caller.call("acquire_all", key="k", requests=9, tokens=6) == [True, [0, 0]]
 
 
 def test_a_refund_ends_at_the_burst_and_an_overrun_blocks_later_calls(
@@ -43,13 +38,17 @@ def test_a_refund_ends_at_the_burst_and_an_overrun_blocks_later_calls(
         assert tokens.peek("k").remaining == remaining, (estimated, actual)
 
 
-@pytest.mark.without("rust", "shell")  # Their requests contain no text. The simulator loses their responses.
-def test_a_refund_whose_response_is_lost_is_applied_once(
+# A native client hashes its keys, so its requests have no marker. The simulator loses its responses instead.
+@pytest.mark.without("rust", "shell")
+def test_a_call_and_a_refund_whose_responses_are_lost_are_applied_once(
     launch: Launch, network: Network, observer: Observer, path: str
 ) -> None:
     caller, tokens = launch().caller(), limiter(observer, f"{path}/tokens")
-    assert tokens.try_acquire("k", 10)
-    with network.losing_responses("rate-limiters/settle"):
-        caller.start("settle", key="k", estimated=10, actual=7)
-        until(lambda: tokens.peek("k").remaining)
-    assert (caller.outcome(), tokens.peek("k").remaining) == ("ok", 3)
+    with network.losing_responses(MARKER):
+        caller.start("acquire_all", key=MARKER, requests=1, tokens=4)
+        until(lambda: tokens.peek(MARKER).remaining < 10)
+    assert caller.result() == [True, [9, 6]]
+    with network.losing_responses(MARKER):
+        caller.start("settle", key=MARKER, estimated=4, actual=3)
+        until(lambda: tokens.peek(MARKER).remaining > 6)
+    assert (caller.outcome(), tokens.peek(MARKER).remaining) == ("ok", 7)

@@ -54,20 +54,13 @@ async fn axum_responds_with_429_and_the_seconds_to_wait() {
 }
 
 #[test]
-fn the_user_decides_what_happens_without_a_decision() {
+fn the_user_decides_what_happens_after_an_error() {
     for (on_outage, status) in [(OnOutage::PermitAfter(SECOND), 202), (OnOutage::RejectAfter(SECOND), 503)] {
         let loopback = loopback();
         let limiter = open(&loopback, Rate::per_second(10));
         let (session, app) = (limiter.session().id(), router(layer(limiter, on_outage)));
-        loopback.mute(session);
-        let mut response = pin!(started(send(&app, Some(1))));
-        loopback.advance(SECOND - MS);
-        assert!(poll(response.as_mut()).is_pending());
-        loopback.advance(MS);
-        assert_eq!(ready(response), (status, None), "after a timeout");
-        loopback.unmute(session);
         loopback.expire(session);
-        assert_eq!(ready(send(&app, Some(1))), (status, None), "after an error");
+        assert_eq!(ready(send(&app, Some(1))), (status, None));
     }
 }
 
