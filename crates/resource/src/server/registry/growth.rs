@@ -149,13 +149,14 @@ impl Registry {
             Growth::Passing => 2,
             _ => 3,
         };
-        let mut greatest = None;
+        let (mut greatest, mut is_expiring) = (None, true);
         let mut balance = Balance { added: record, ..Balance::default() };
         for (position, effect) in commit.effects.iter().enumerate() {
             let session = actors.of(position);
             let predicted = self.predict(measure, session, effect.call.operation, effect.call.body.clone());
             let Some((resource, growth, change)) = predicted else { return Growth::Stores };
             greatest = greatest.into_iter().chain([growth]).max_by_key(rank);
+            is_expiring &= self.state.resources.get(&resource).is_some_and(|slot| slot.size.is_expiring);
             balance.count(resource, change, self.completion_by(session, effect).is_some());
         }
         if greatest != Some(Growth::Stores) {
@@ -172,6 +173,8 @@ impl Registry {
             Growth::Replaces
         } else if balance.added <= balance.completed + removed {
             Growth::Exchanges
+        } else if is_expiring {
+            Growth::Expiring
         } else {
             Growth::Stores
         }
