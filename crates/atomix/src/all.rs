@@ -45,7 +45,10 @@ pub use crate::extension::{Space, Storage, Transport};
 pub use crate::host::Host;
 #[cfg(feature = "messaging")]
 #[doc(no_inline)]
-pub use crate::messaging::{BusError, Consumer, Delivery, MessageError, Messages, Producer};
+pub use crate::messaging::journal::{Position, Start, WhenFull};
+#[cfg(feature = "messaging")]
+#[doc(no_inline)]
+pub use crate::messaging::{BusError, Consumer, Delivery, JournalError, MessageError, Messages, Producer};
 #[doc(no_inline)]
 pub use crate::permissions::{DistributedPermissions, Right};
 #[doc(no_inline)]

@@ -105,7 +105,7 @@ const TYPES: &[&[Downcast]] = &[
         effect_as::<crate::shards::ShardsError>,
     ],
     #[cfg(feature = "messaging")]
-    &[effect_as::<crate::BusError>, effect_as::<crate::MessageError>],
+    &[effect_as::<crate::BusError>, effect_as::<crate::JournalError>, effect_as::<crate::MessageError>],
     #[cfg(feature = "variables")]
     &[effect_as::<crate::ValueError>],
 ];

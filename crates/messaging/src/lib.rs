@@ -1,9 +1,10 @@
-//! Publish/subscribe topics and a request/response bus for sending messages between clients.
+//! Topics, journals and a request/response bus for sending messages between clients.
 //!
 //! The servers store and replicate the state of each resource, and your application uses it through a handle.
 //!
 //! | Resource | What it provides | Guarantees |
 //! |---|---|---|
+//! | [`DistributedJournal`] | Items that are kept in order, so that readers can resume or replay them | [`journal`] |
 //! | [`DistributedMessageBus`] | Requests and responses that travel directly between clients | [`bus`] |
 //! | [`DistributedTopic`] | Messages that all subscribers receive in the same order | [`topic`] |
 //!
@@ -19,6 +20,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 pub mod bus;
+pub mod journal;
 mod register;
 pub mod topic;
 
@@ -26,5 +28,6 @@ pub use atomix_resource::stream::StreamEnd;
 pub use atomix_resource::{Effect, HasEffect, NotDone, ResourceError};
 
 pub use crate::bus::{BusError, Consumer, DistributedMessageBus, Producer, Request};
+pub use crate::journal::{DistributedJournal, JournalError, Retention};
 pub use crate::register::register;
 pub use crate::topic::{Delivery, DistributedTopic, MessageError, Messages};

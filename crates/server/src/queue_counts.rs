@@ -46,7 +46,7 @@ mod tests {
         let mut increases = |after: &str, paths: &[&str], next: Option<&str>| {
             let queue = QueueGauges { counts: [5, 0, 0], ..QueueGauges::default() };
             let queues = paths.iter().map(|path| (Arc::from(*path), queue)).collect();
-            let mut page = QueuePage { queues, next: next.map(Arc::from) };
+            let mut page = QueuePage { queues, next: next.map(Arc::from), ..QueuePage::default() };
             counts.keep_increases(&after.into(), &mut page);
             Vec::from_iter(page.queues.iter().map(|(_, queue)| queue.counts[0]))
         };

@@ -11,13 +11,14 @@ use atomix_protocol::{ClusterTime, LocalTime};
 use atomix_session::{QueueGauges, QueuePage};
 use metrics::Label;
 
+use crate::journal_meters::JournalMeters;
 use crate::meters::{MAX_PATHS, path_label};
 use crate::queue_counts::QueueCounts;
 use crate::queue_series::{QueueExport, QueueSeries, sum_of};
 
 /// The `path` label for the combined gauges of all queues that don't have their own time series. It isn't a
 /// valid path, so it can't clash with a real queue.
-const OTHERS: &str = "others";
+pub(crate) const OTHERS: &str = "others";
 
 /// The maximum number of distinct queue paths that a server registers with an application's metrics recorder.
 /// The limit is needed because the recorder may keep the time series of deleted queues forever.
@@ -37,7 +38,7 @@ enum Stage {
     Counting,
 }
 
-/// Scans all queues repeatedly, one page at a time.
+/// Scans all queues and journals repeatedly, one page at a time.
 pub(crate) struct QueueMeters {
     server: Label,
     export: &'static QueueExport,
@@ -60,11 +61,13 @@ pub(crate) struct QueueMeters {
     applied: (ClusterTime, LocalTime),
     stage: Stage,
     counts: QueueCounts,
+    journals: JournalMeters,
 }
 
 impl QueueMeters {
     pub(crate) fn new(server: Label) -> Self {
         QueueMeters {
+            journals: JournalMeters::new(server.clone(), QueueExport::global()),
             server,
             export: QueueExport::global(),
             series: BTreeMap::new(),
@@ -99,10 +102,14 @@ impl QueueMeters {
     /// Restarts the scan from the first queue.
     fn begin_baseline(&mut self) {
         (self.stage, self.after, self.sum) = (Stage::Baseline, "".into(), None);
+        self.journals.restart_scan();
     }
 
     fn take(&mut self, mut page: QueuePage) {
         self.counts.keep_increases(&self.after, &mut page);
+        for (path, journal) in page.journals {
+            self.journals.take(&path, journal);
+        }
         for (path, mut queue) in page.queues {
             if self.stage != Stage::Counting {
                 queue.counts = [0; 3];
@@ -125,6 +132,7 @@ impl QueueMeters {
         self.after = page.next.unwrap_or_default();
         if self.after.is_empty() {
             self.finish_scan();
+            self.journals.finish_scan();
         }
     }
 
@@ -184,6 +192,7 @@ mod tests {
             meters.take(QueuePage {
                 queues: page.to_vec(),
                 next: page.last().map(|(path, _)| Arc::clone(path)),
+                ..QueuePage::default()
             });
         }
         meters.take(QueuePage::default());
@@ -205,7 +214,10 @@ mod tests {
     fn completed(meters: &mut QueueMeters, count: u64) -> [u64; 2] {
         let queue = QueueGauges { counts: [count, 0, 0], ..QueueGauges::default() };
         let paths = BTreeSet::from_iter((0..MAX_PATHS + 2).map(|it| Arc::from(format!("/{it}"))));
-        meters.take(QueuePage { queues: paths.into_iter().map(|path| (path, queue)).collect(), next: None });
+        meters.take(QueuePage {
+            queues: paths.into_iter().map(|path| (path, queue)).collect(),
+            ..QueuePage::default()
+        });
         [&meters.series["/0"], meters.others.as_ref().unwrap()].map(|series| match series {
             QueueSeries::Exported(exported) => exported.latest.lock().unwrap().counts[0],
             QueueSeries::Recorded(_) => panic!("the export is enabled"),

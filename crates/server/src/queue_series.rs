@@ -11,6 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use atomix_session::QueueGauges;
 use metrics::{Counter, Gauge, Label, Recorder};
 
+use crate::journal_meters::JournalSeries;
+
 type Reading = fn(&QueueGauges) -> f64;
 
 const GAUGES: [(&str, &str, Reading); 4] = [
@@ -43,12 +45,13 @@ const COUNTERS: [(&str, &str); 3] = [
     ("atomix_queue_dead_lettered_tasks_total", "Tasks that became dead."),
 ];
 
-/// Holds the gauges of the task queues that currently exist, so that an exporter can collect them on every
+/// Holds the gauges of the task queues and journals that currently exist, so that an exporter can collect them on every
 /// scrape.
 #[derive(Debug, Default)]
 pub struct QueueExport {
     is_enabled: AtomicBool,
     queues: Mutex<Vec<Weak<Exported>>>,
+    journals: Mutex<Vec<Weak<JournalSeries>>>,
 }
 
 #[derive(Debug)]
@@ -61,8 +64,11 @@ impl QueueExport {
     /// Returns the export that all servers in this process share.
     #[must_use]
     pub fn global() -> &'static Self {
-        static GLOBAL: QueueExport =
-            QueueExport { is_enabled: AtomicBool::new(false), queues: Mutex::new(Vec::new()) };
+        static GLOBAL: QueueExport = QueueExport {
+            is_enabled: AtomicBool::new(false),
+            queues: Mutex::new(Vec::new()),
+            journals: Mutex::new(Vec::new()),
+        };
         &GLOBAL
     }
 
@@ -75,10 +81,18 @@ impl QueueExport {
         self.is_enabled.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn add_journals(&self, series: &Arc<JournalSeries>) {
+        let mut journals = lock(&self.journals);
+        journals.retain(|series| series.strong_count() > 0);
+        journals.push(Arc::downgrade(series));
+    }
+
     /// Copies the current gauges to `recorder`, which you should discard after one scrape.
     pub fn record_into(&self, recorder: &dyn Recorder) {
         let queues = Vec::from_iter(lock(&self.queues).iter().filter_map(Weak::upgrade));
+        let journals = Vec::from_iter(lock(&self.journals).iter().filter_map(Weak::upgrade));
         metrics::with_local_recorder(recorder, || {
+            journals.iter().for_each(|series| series.record());
             for queue in queues {
                 let latest = *lock(&queue.latest);
                 Handles::register(&queue.labels).update(&latest);
@@ -159,6 +173,6 @@ pub(crate) fn sum_of(first: [u64; 3], second: [u64; 3]) -> [u64; 3] {
     std::array::from_fn(|at| first[at] + second[at])
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

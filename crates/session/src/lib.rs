@@ -37,7 +37,9 @@ pub use server::digests::Digests;
 pub use server::interventions::Intervention;
 pub use server::levels::{CLIENTS, EVENT_ROOM, KindLevel, LEADERSHIPS, Levels, TRANSACTIONS};
 pub use server::participants::{FAILING, Participants, Participation, ResourceParticipants, Since};
-pub use server::sizes::{Growth, Measured, Measurement, QueueGauges, QueuePage, Sizes};
+pub use server::sizes::{
+    Growth, JournalGauges, Measured, Measurement, QueueGauges, QueuePage, ReaderGauges, Sizes,
+};
 #[doc(hidden)]
 pub use server::stand_in::StandIn;
 pub use server::state_machine::{

@@ -215,28 +215,48 @@ fn a_reply_that_a_restore_has_undone_binds_no_later_read() {
     check(Profile::Full, 171_000_080..171_000_081);
 }
 
-/// Ordinary seeds run the rate limiter's workload with all other faults. This plan makes sure that its checker
-/// sees several clients at the limit while leaders are killed.
-#[test]
-fn a_rate_limiter_keeps_its_bound_while_leaders_are_killed() {
+/// Runs the workloads that `settings` enables while three leaders are killed, and counts a situation.
+fn count_while_leaders_are_killed(settings: &str, situation: sim::Situation) -> u64 {
     let kill = |at| {
         let crash = "Crash(victim: Leader(0), loss: Power, silent: false, armed: false, down: 300000)";
         format!("(at: {at}, class: PowerCut, seed: 1, fault: {crash}),")
     };
     let faults = [1_500_000, 2_500_000, 3_500_000].map(kill).concat();
-    let settings = r#""servers": 3, "clients": 6, "server_sessions": 64, "handles": true, "current": false,
-        "versions": {"earlier": {"lock": 3, "map": 35}, "servers": 0}, "rate_limit": [10, 3], "think": 50000"#;
-    let mut close_calls = 0;
+    let common = r#""servers": 3, "clients": 6, "server_sessions": 64, "handles": true, "current": false,
+        "versions": {"earlier": {"lock": 3, "map": 35}, "servers": 0}, "think": 50000"#;
+    let mut count = 0;
     for seed in test_sizes::seeds(0..6) {
         let head = format!("profile: Full, seed: {seed}, events: 1000, until: 5000000, rates: {{}}");
-        let plan: Plan = format!("({head}, settings: {{{settings}}}, faults: [{faults}])").parse().unwrap();
+        let plan: Plan =
+            format!("({head}, settings: {{{common}, {settings}}}, faults: [{faults}])").parse().unwrap();
         let report = sim::run_plan(&plan, Verbosity::Silent);
         if let Some(violation) = report.violation {
             panic!("{violation}\n{plan}");
         }
         assert_eq!(report.coverage.faults(sim::Class::PowerCut), 3, "seed {seed}");
-        close_calls += report.coverage.occurrences(sim::Situation::RateLimitReached);
+        count += report.coverage.occurrences(situation);
     }
+    count
+}
+
+/// Ordinary seeds run the journal's workloads with all other faults. This plan makes sure that instances of a
+/// named reader overlap.
+// Rule: L40, L41
+#[test]
+fn overlapping_readers_count_each_event_once_while_leaders_are_killed() {
+    let audits = count_while_leaders_are_killed(r#""journals": true"#, sim::Situation::ReadersOverlapped);
+    println!("{audits} audits");
+    if test_sizes::is_full() {
+        assert!(audits > 0, "the totals were never audited after an overlap");
+    }
+}
+
+/// Ordinary seeds run the rate limiter's workload with all other faults. This plan makes sure that its checker
+/// sees several clients at the limit while leaders are killed.
+#[test]
+fn a_rate_limiter_keeps_its_bound_while_leaders_are_killed() {
+    let close_calls =
+        count_while_leaders_are_killed(r#""rate_limit": [10, 3]"#, sim::Situation::RateLimitReached);
     if test_sizes::is_full() {
         assert!(close_calls > 0, "three clients never reached the limit");
     }

@@ -305,7 +305,10 @@ mod coordination {
 
 #[cfg(feature = "messaging")]
 mod messaging {
-    use atomix_messaging::{BusError, DistributedMessageBus, DistributedTopic, MessageError};
+    use atomix_messaging::{
+        BusError, DistributedJournal, DistributedMessageBus, DistributedTopic, JournalError, MessageError,
+        Retention,
+    };
     use serde::Serialize;
     use serde::de::DeserializeOwned;
 
@@ -326,6 +329,27 @@ mod messaging {
             self.get(path).await
         }
 
+        /// Opens the [journal](crate::messaging::journal) at `path`, creating it with `retention` if it doesn't
+        /// exist. To open an existing journal without knowing its retention, call [`Atomix::get`].
+        ///
+        /// # Errors
+        /// Fails if the retention is [invalid](Retention::check), and for the same reasons as
+        /// [`Atomix::get`]. Also fails if the journal was created with another retention, unless that was
+        /// later [changed](DistributedJournal::set_retention). During an upgrade from a version before 0.3.0,
+        /// it fails with [`UnknownKind`](crate::ResourceError::UnknownKind) until the upgrade is finished.
+        #[doc(alias = "stream")]
+        pub async fn journal<T>(
+            &self,
+            path: &str,
+            retention: Retention,
+        ) -> Result<DistributedJournal<T>, Error>
+        where
+            T: Serialize + DeserializeOwned,
+        {
+            retention.check()?;
+            self.open_with(|session| DistributedJournal::open(session, path, retention)).await
+        }
+
         /// Opens the [message bus](crate::messaging::bus) at `path`, creating it if it doesn't exist.
         ///
         /// The bus uses this client's transport for its direct connections to other clients.
@@ -342,6 +366,16 @@ mod messaging {
         fn from(error: BusError) -> Self {
             match error {
                 BusError::Resource(error) => Error::Resource(error),
+                other => Error::with_effect_of(&other),
+            }
+        }
+    }
+
+    impl From<JournalError> for Error {
+        fn from(error: JournalError) -> Self {
+            match error {
+                JournalError::Resource(error) => Error::Resource(error),
+                JournalError::Transaction(error) => error.into(),
                 other => Error::with_effect_of(&other),
             }
         }

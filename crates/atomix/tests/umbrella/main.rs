@@ -2,6 +2,7 @@
 //!
 //! All tests share one executable, because each additional executable would have to be linked separately.
 
+mod journals;
 mod numbers;
 mod restores;
 mod stored_values;

@@ -9,6 +9,7 @@ use atomix::collections::tables::op::Entry;
 use atomix::collections::tables::stored_entries;
 use atomix::coordination::latch::Latch;
 use atomix::coordination::semaphore::Semaphore;
+use atomix::messaging::journal::{StoredJournal, stored_journal};
 use atomix::queue::op::Origin;
 use atomix::queue::stored_queue_with_ids;
 use atomix::resource::{Bytes, ClusterTime, ResourceId, RestoreError, Stored, StoredResource};
@@ -20,7 +21,7 @@ use indicatif::ProgressDrawTarget;
 use sha2::{Digest, Sha256};
 
 use super::line::{FORMAT, Header, Line};
-use super::record::{Kind, QueueSetup, Record, milliseconds, short_name};
+use super::record::{JournalSetup, Kind, QueueSetup, Record, milliseconds, short_name};
 use super::{progress, temporary_file, temporary_file_failed};
 use crate::args::{Cluster, Export};
 use crate::client::session;
@@ -175,6 +176,11 @@ fn records(kind: Kind, source: u64, mut state: Stored, now: ClusterTime) -> Resu
                 .records
                 .map(move |read| read.map(|(id, record)| Record::Queued(record, id.map(origin))));
             return Ok(Box::new(first.chain(queued)));
+        }
+        Kind::Journal => {
+            let StoredJournal { retention, is_configured, history, items } = stored_journal(state, now)?;
+            let first = Record::Journal(JournalSetup { retention, is_configured, history });
+            return Ok(Box::new([Ok(first)].into_iter().chain(items.map(|item| item.map(Record::Item)))));
         }
         Kind::Value => {
             let held = state.whole::<Value>()?.exported(now);

@@ -47,6 +47,15 @@ pub(super) enum Line {
         #[serde(default, skip_serializing_if = "is_default")]
         configured: bool,
     },
+    Journal(Journal),
+    Item {
+        path: String,
+        #[serde(with = "exact")]
+        position: u64,
+        #[serde(default, with = "exact", skip_serializing_if = "is_default")]
+        age_ms: u64,
+        value: Any,
+    },
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -166,6 +175,40 @@ pub(super) struct Schedule {
     pub(super) covered_local: Vec<(u64, u64)>,
     #[serde(default, with = "exact", skip_serializing_if = "is_default")]
     pub(super) last_tick: Option<u64>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Journal {
+    pub(super) path: String,
+    #[serde(with = "exact")]
+    pub(super) max_age_ms: u64,
+    #[serde(with = "exact")]
+    pub(super) max_bytes: u64,
+    pub(super) when_full: WhenFull,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) configured: bool,
+    #[serde(with = "exact")]
+    pub(super) oldest: u64,
+    #[serde(default, with = "exact", skip_serializing_if = "is_default")]
+    pub(super) dropped_age_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) readers: Vec<Reader>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum WhenFull {
+    DropOldest,
+    Reject,
+}
+
+#[derive(PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Reader {
+    pub(super) name: String,
+    #[serde(with = "exact")]
+    pub(super) position: u64,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -1,14 +1,16 @@
 //! Converts between lines and records. A *record* holds the same information as a data line of an export, but
 //! with keys and values encoded as the cluster stores them.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use atomix::QueueSettings;
 use atomix::collections::legacy::map::MapState;
 use atomix::collections::tables::op::KEY_BYTES;
 use atomix::collections::tables::{MultiMaps, Sets, Table};
 use atomix::coordination::latch::Latch;
 use atomix::coordination::semaphore::Semaphore;
+use atomix::messaging::journal::Journal;
+use atomix::messaging::journal::op::{ExportedItem, History, READERS, is_valid_name};
 use atomix::queue::Queue;
 use atomix::queue::op::{
     AttemptEnd, Extras, NewTask, Origin, QueueRecord, RatedSettings, ScheduleRecord, Span, TaskRecord,
@@ -18,6 +20,7 @@ use atomix::resource::{Bytes, Index, Resource, limits};
 use atomix::shards::{Layout, Shards};
 use atomix::variables::long::Long;
 use atomix::variables::value::Value;
+use atomix::{JournalError, Position, QueueSettings, Retention, WhenFull};
 use serde::{Deserialize, Serialize};
 
 use super::data::{self, Form};
@@ -36,9 +39,10 @@ pub(super) enum Kind {
     Semaphore,
     Latch,
     Shards,
+    Journal,
 }
 
-const KINDS: [(Kind, &str); 10] = [
+const KINDS: [(Kind, &str); 11] = [
     (Kind::Map, <Table>::KIND),
     (Kind::LegacyMap, MapState::KIND),
     (Kind::Set, Table::<Sets>::KIND),
@@ -49,6 +53,7 @@ const KINDS: [(Kind, &str); 10] = [
     (Kind::Semaphore, Semaphore::KIND),
     (Kind::Latch, Latch::KIND),
     (Kind::Shards, Shards::KIND),
+    (Kind::Journal, Journal::KIND),
 ];
 
 impl Kind {
@@ -76,6 +81,16 @@ pub(super) enum Record {
     Permits(u32),
     Latch { count: u64, left: u64 },
     Layout { layout: Layout, is_set: bool },
+    Journal(JournalSetup),
+    Item(ExportedItem),
+}
+
+/// A journal's exported state, apart from its items.
+#[derive(Serialize, Deserialize)]
+pub(super) struct JournalSetup {
+    pub(super) retention: Retention,
+    pub(super) is_configured: bool,
+    pub(super) history: History,
 }
 
 /// A queue's exported state, apart from its tasks and schedules.
@@ -92,8 +107,8 @@ impl Record {
     /// Returns the record's identity, which consists of a namespace and a key. No two records of a resource
     /// may have the same identity.
     ///
-    /// Dead tasks and tasks without a key have no identity. A rerun may share the identity of an earlier
-    /// task.
+    /// Dead tasks, tasks without a key and a journal's items have no identity. A rerun may share the identity
+    /// of an earlier task.
     pub(super) fn identity(&self) -> Option<(u8, &[u8])> {
         match self {
             Record::Entry { key, .. } => Some((0, key)),
@@ -102,7 +117,19 @@ impl Record {
                 Some((1, key.as_bytes()))
             }
             Record::Queued(QueueRecord::Schedule(name, ..), _) => Some((2, name.as_bytes())),
+            Record::Item(_) => None,
             _ => Some((0, &[])),
+        }
+    }
+
+    /// Returns the highest position in a record of a journal.
+    pub(super) fn position(&self) -> Option<Position> {
+        match self {
+            Record::Journal(JournalSetup { history, .. }) => {
+                history.readers.iter().map(|(_, position)| *position).chain([history.oldest]).max()
+            }
+            Record::Item(item) => Some(item.position),
+            _ => None,
         }
     }
 
@@ -139,6 +166,10 @@ impl Record {
                     _ => unreachable!("this version has no other layouts"),
                 };
                 Line::Shards { path, layout, configured: is_set }
+            }
+            Record::Journal(setup) => Line::Journal(journal_line(path, setup)),
+            Record::Item(ExportedItem { position, age_ms, value }) => {
+                Line::Item { path, position: position.into(), age_ms, value: Form::Value.written(&value) }
             }
         }
     }
@@ -199,6 +230,12 @@ impl Record {
                     line::Layout::Names(names) => Layout::names(names),
                 };
                 (path, Kind::Shards, Record::Layout { layout, is_set: configured })
+            }
+            Line::Journal(line) => (line.path.clone(), Kind::Journal, Record::Journal(journal_of(line)?)),
+            Line::Item { path, position, age_ms, value } => {
+                let item =
+                    ExportedItem { position: position.into(), age_ms, value: Form::Value.read(value)? };
+                (path, Kind::Journal, Record::Item(item))
             }
         };
         record.check(kind)?;
@@ -278,6 +315,46 @@ fn setup_of(line: &line::Settings) -> QueueSetup {
         is_paused: line.paused,
         resumes_in_ms: line.resumes_in_ms,
     }
+}
+
+fn journal_line(
+    path: String,
+    JournalSetup { retention, is_configured, history }: JournalSetup,
+) -> line::Journal {
+    let reader = |(name, position): (String, Position)| line::Reader { name, position: position.into() };
+    line::Journal {
+        path,
+        max_age_ms: milliseconds(retention.max_age()),
+        max_bytes: retention.max_bytes(),
+        when_full: match retention.when_full() {
+            WhenFull::DropOldest => line::WhenFull::DropOldest,
+            WhenFull::Reject => line::WhenFull::Reject,
+        },
+        configured: is_configured,
+        oldest: history.oldest.into(),
+        dropped_age_ms: history.dropped_age_ms,
+        readers: history.readers.into_iter().map(reader).collect(),
+    }
+}
+
+fn journal_of(line: line::Journal) -> Result<JournalSetup, String> {
+    let when_full = match line.when_full {
+        line::WhenFull::DropOldest => WhenFull::DropOldest,
+        line::WhenFull::Reject => WhenFull::Reject,
+    };
+    let retention = Retention::new(Duration::from_millis(line.max_age_ms), line.max_bytes, when_full);
+    let readers = Vec::from_iter(line.readers.into_iter().map(|it| (it.name, it.position.into())));
+    let names = BTreeSet::from_iter(readers.iter().map(|(name, _)| name));
+    let wrong = |error: JournalError| error.to_string().trim_start_matches("not done: ").to_owned();
+    retention.check().map_err(wrong)?;
+    if !names.iter().all(|name| is_valid_name(name)) {
+        return Err(wrong(JournalError::InvalidName));
+    }
+    if names.len() < readers.len() || names.len() > READERS {
+        return Err(format!("a journal can have up to {READERS} readers, and their names must differ"));
+    }
+    let history = History { oldest: line.oldest.into(), dropped_age_ms: line.dropped_age_ms, readers };
+    Ok(JournalSetup { retention, is_configured: line.configured, history })
 }
 
 fn task_line(path: String, record: TaskRecord, origin: Option<Origin>) -> line::Task {

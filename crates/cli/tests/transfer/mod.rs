@@ -2,6 +2,7 @@
 
 mod conflicts;
 mod files;
+mod journals;
 mod round_trip;
 
 use atomix::Atomix;

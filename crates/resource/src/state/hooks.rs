@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use atomix_protocol::feature::Feature;
 use atomix_protocol::{ClusterTime, Index, Sequence, SessionId};
-use atomix_session::QueueGauges;
+use atomix_session::{JournalGauges, QueueGauges};
 use bytes::Bytes;
 
 use super::context::{Caller, Context};
@@ -42,6 +42,8 @@ type ReadInPieces<R> = fn(&mut dyn Read, u64) -> Result<R, &'static str>;
 /// A resource type sets the hooks that it needs, and takes the rest from [`Hooks::NONE`].
 #[derive(Debug)]
 pub struct Hooks<R: Resource> {
+    /// Called right after [`Resource::create`], with the number of the entry that creates the resource.
+    pub created: Option<fn(&mut R, Index)>,
     /// Returns the size of the state cheaply, from counters that the state maintains. Without this hook, the
     /// servers measure the state by encoding it.
     pub state_size: Option<fn(&R) -> StateSize>,
@@ -111,6 +113,8 @@ pub struct Hooks<R: Resource> {
     /// Returns a queue's statistics at the given time, for metrics and `atomix doctor`. This hook must not
     /// panic.
     pub queue_gauges: fn(&R, ClusterTime) -> Option<QueueGauges>,
+    /// Returns a journal's statistics at the given time, for metrics. This hook must not panic.
+    pub journal_gauges: fn(&R, ClusterTime) -> Option<JournalGauges>,
     /// Makes every leader accept commands of up to [`COMMAND_BYTES_MAX`](crate::limits::COMMAND_BYTES_MAX),
     /// whatever its own limit is. Use this if another system's API determines the size of the commands.
     pub has_large_commands: bool,
@@ -141,6 +145,7 @@ pub struct Hooks<R: Resource> {
 impl<R: Resource> Hooks<R> {
     /// The default hooks, which custom resource types use.
     pub const NONE: Self = Hooks {
+        created: None,
         state_size: None,
         is_removal: |_, _| false,
         size_change: |_, _, _, _, _| None,
@@ -167,6 +172,7 @@ impl<R: Resource> Hooks<R> {
         before_time_skip: None,
         wait_of: |_, _| None,
         queue_gauges: |_, _| None,
+        journal_gauges: |_, _| None,
         holdable: None,
         offers: None,
         presence_changed: None,

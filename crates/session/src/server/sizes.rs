@@ -65,7 +65,7 @@ pub trait Sizes {
     /// was restored in the meantime.
     fn end_measuring(&mut self, measured: &[Measured]);
 
-    /// Returns the current metrics for the next page of queues, starting after the given path.
+    /// Returns the current metrics for the next page of queues and journals, starting after the given path.
     ///
     /// Each call must do only a bounded amount of work.
     #[doc(hidden)]
@@ -88,11 +88,31 @@ pub struct QueueGauges {
     pub counts: [u64; 3],
 }
 
-/// One page of queue metrics, sorted by path.
+/// The metrics of one journal.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JournalGauges {
+    pub items: u64,
+    pub bytes: u64,
+    pub readers: Vec<ReaderGauges>,
+}
+
+/// The metrics of one of a journal's named readers.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReaderGauges {
+    pub name: String,
+    pub lag: u64,
+    pub lag_time: Duration,
+    pub has_missed: bool,
+}
+
+/// One page of the metrics of queues and journals, sorted by path.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct QueuePage {
     pub queues: Vec<(Arc<str>, QueueGauges)>,
+    pub journals: Vec<(Arc<str>, JournalGauges)>,
     /// The path after which the next page starts, or `None` if this is the last page.
     pub next: Option<Arc<str>>,
 }

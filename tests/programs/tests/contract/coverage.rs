@@ -58,6 +58,11 @@ const EXEMPT: &[(&str, &str)] = &[
         "Rate::* Decision::* DistributedRateLimiter::rate DistributedRateLimiter::with_rate \
          DistributedRateLimiter::with_call_id",
     ),
+    (
+        "builds or reads a local value of a journal",
+        "Retention::* Position::entry JournalError::of_transaction DistributedJournal::existing_reader \
+         Follower::position Reader::name Reader::with_limit",
+    ),
     ("is a part of the row of `ShardMember::run_until`", "Shard::stopping Shard::lost"),
     ("is a part of each row of transactions", "Transaction::new *::within"),
     ("only sets a field, for a gateway", "Transaction::set_key"),

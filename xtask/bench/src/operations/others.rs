@@ -1,6 +1,9 @@
 //! The scenes for variables, messaging, permissions and the registry itself in the `operations` benchmark.
 
+use std::time::Duration;
+
 use atomix::resource::Registry;
+use atomix::{Position, Retention, Start, WhenFull};
 use atomix_protocol::codec::from_bytes;
 use atomix_protocol::envelope::{Envelope, OpenReply};
 
@@ -8,7 +11,7 @@ use super::Build;
 use super::scene::{CLIENTS, FIRST, ITEMS, NONE, SOME, Scene, key, middle, value};
 use super::stage::{Request, Stage, opening};
 
-pub(super) const SCENES: &[Build] = &[variable, counter, ids, topic, bus, permissions];
+pub(super) const SCENES: &[Build] = &[variable, counter, ids, topic, journal, bus, permissions];
 
 const CHECKS_RULES: &str = "it checks, or frees, at most 4,096 rules and 4,096 tokens";
 
@@ -87,6 +90,35 @@ fn topic(stage: Stage, size: u32) -> Scene {
     scene.command(3, "Unsubscribe", *subscriber, subscription.sequence);
     scene.query(4, "Subscriptions", ()).gives(count);
     scene.endings(Some(5), *subscriber);
+    scene
+}
+
+fn journal(stage: Stage, size: u32) -> Scene {
+    let retention = Retention::new(Duration::from_secs(3_600), u64::MAX, WhenFull::DropOldest);
+    let mut scene = Scene::new(stage, "std/journal", Some(retention));
+    let me = scene.me;
+    let append = |number| scene.send(me, 1, value(number)).begins::<(u8, Position)>().1;
+    let positions = Vec::from_iter((0..ITEMS * size).map(append));
+    let (first, half, last) = (positions[0], *middle(&positions), positions[positions.len() - 1]);
+    scene.send(me, 4, ("reader", Start::After(half)));
+    let subscribers = scene.crowd(CLIENTS * size, 8, |_| ());
+    let (subscriber, subscription) = middle(&subscribers);
+    scene.command(1, "Append", me, value(0)).gives(FIRST);
+    scene.command(2, "Trim", me, first).gives((FIRST, 1_u64));
+    scene.command(3, "SetRetention", me, retention).gives(FIRST);
+    scene.command(4, "AddReader", me, ("other", Start::After(half))).gives(FIRST);
+    scene.command(5, "Advance", me, ("reader", half, last)).gives(FIRST);
+    scene.command(6, "Rewind", me, ("reader", Start::After(first))).gives((FIRST, first));
+    scene.command(7, "RemoveReader", me, "reader").gives(true);
+    scene.command(8, "Subscribe", me, ());
+    scene.command(9, "Unsubscribe", *subscriber, subscription.sequence);
+    scene.command(10, "Adopt, rejected", me, (first, NONE, 0_u8)).gives(1_u8);
+    scene.command(11, "Import", me, (last, vec![(u64::from(last) + 1, 0_u64, value(0))])).gives(FIRST);
+    scene.query(12, "Read", (FIRST, Start::After(half), 10_u32)).gives((FIRST, half));
+    scene.query(13, "Inspect", ()).gives(retention);
+    scene.query(14, "InspectReader", "reader").gives(FIRST);
+    scene.query(15, "GetRetention", ()).gives(retention);
+    scene.endings(Some(16), *subscriber);
     scene
 }
 

@@ -18,10 +18,10 @@ use atomix::resource::prelude::*;
 use atomix::resource::{Registry, Resource, ResourceHandle, Sharing};
 use atomix::{
     AccessToken, Delivery, DistributedBarrier, DistributedCountDownLatch, DistributedIdGenerator,
-    DistributedLeaderElection, DistributedLock, DistributedLong, DistributedMap, DistributedMembershipGroup,
-    DistributedMultiMap, DistributedPermissions, DistributedQueue, DistributedRateLimiter,
-    DistributedSemaphore, DistributedSet, DistributedShards, DistributedTaskQueue, DistributedTopic,
-    DistributedValue, Rate, Right, Session, Transaction,
+    DistributedJournal, DistributedLeaderElection, DistributedLock, DistributedLong, DistributedMap,
+    DistributedMembershipGroup, DistributedMultiMap, DistributedPermissions, DistributedQueue,
+    DistributedRateLimiter, DistributedSemaphore, DistributedSet, DistributedShards, DistributedTaskQueue,
+    DistributedTopic, DistributedValue, Rate, Retention, Right, Session, Start, Transaction, WhenFull,
 };
 use atomix_protocol::codec;
 use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Operation};
@@ -60,6 +60,7 @@ pub(crate) static SCENES: LazyLock<Vec<Scene>> = LazyLock::new(|| {
     );
     scenes.push(Scene::of(shards));
     scenes.push(Scene::of(rate_limiter));
+    scenes.push(Scene::of(journal));
     scenes
 });
 
@@ -190,6 +191,23 @@ async fn rate_limiter(sessions: &Sessions) -> Played {
     drop(canceled);
     forget((endless, timed, theirs.try_acquire("a", 1).await?));
     let _ = (limiter.peek("a", 1).await?, limiter.inspect().await?);
+    Ok(())
+}
+
+/// A journal that has dropped an item, with a named reader and a waiting follower.
+async fn journal(sessions: &Sessions) -> Played {
+    let retention = Retention::new(HOUR, 100, WhenFull::DropOldest);
+    let [journal, theirs] =
+        sessions.each_ref().map(|it| open::<DistributedJournal<u8>>(it, PATH, Some(retention)));
+    let first = journal.append(&1).await?;
+    let reader = theirs.reader("a", Start::Beginning).await?;
+    reader.process(async |_, _| Ok(())).await?;
+    forget((journal.append(&2).await?, journal.trim(first).await?, journal.set_retention(retention).await));
+    forget((reader.rewind(Start::Ago(HOUR)).await, reader.status().await?, journal.status().await?));
+    journal.existing_reader("b").remove().await?;
+    let mut waiting = Box::pin(theirs.next_page(Start::Now, 1));
+    assert!(waiting.as_mut().poll(&mut task::Context::from_waker(Waker::noop())).is_pending());
+    forget((waiting, reader));
     Ok(())
 }
 

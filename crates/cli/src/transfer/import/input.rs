@@ -40,8 +40,10 @@ pub(super) struct Input {
 /// Information about the input as a whole, collected while parsing it.
 #[derive(Default)]
 pub(super) struct Facts {
-    /// The highest `index` in any export header.
+    /// The highest `index` in any export header, or `positions` if that is higher.
     pub(super) index: u64,
+    /// The highest entry number that a position in a journal belongs to.
+    pub(super) positions: u64,
     pub(super) signs: Signs,
     /// The path to which the input's last export will be imported, or `None` if the input has no export
     /// header.
@@ -212,6 +214,10 @@ impl<'a> Parser<'a> {
         self.facts.signs.search(&line, self.facts.index);
         let Some((path, kind, record)) = Record::of(line)? else { return Ok(None) };
         self.check_deadline(&record)?;
+        if let Some(position) = record.position() {
+            self.facts.positions = self.facts.positions.max(position.entry().0);
+            self.facts.index = self.facts.index.max(self.facts.positions);
+        }
         let target = self.target_of(&full_path(&path))?;
         match self.resources.get(&target) {
             Some(other) if other.kind != kind => {
@@ -238,6 +244,7 @@ impl<'a> Parser<'a> {
                 Some(*left)
             }
             Record::Queued(QueueRecord::Task(record), _) if record.task.delay_ms > 0 => None,
+            Record::Item(_) => None,
             Record::Settings(setup) if setup.resumes_in_ms.is_some() => None,
             _ => return Ok(()),
         };

@@ -5,6 +5,7 @@
 mod deadlines;
 mod faults;
 mod input;
+mod journals;
 mod numbers;
 mod pass;
 mod queues;
@@ -44,6 +45,7 @@ async fn import(atomix: &Atomix, args: &Import, input: &Input) -> Result {
     } else {
         Some(numbers::goal(atomix, &session, input, args.allow_large_ids).await?)
     };
+    numbers::check_positions(&session, input, goal)?;
     warn_of_times(input);
     let compared = Pass::run(atomix, input, args, false).await;
     let compared = compared.map_err(|failure| with_effect(&failure, failure.exit, "nothing was imported"))?;

@@ -70,7 +70,7 @@ impl Signs {
                 self.search_data(&entry.value, exported);
             }
             Line::Set(element) | Line::Value(element) => self.search_data(&element.value, exported),
-            Line::Long { value, .. } => self.search_data(value, exported),
+            Line::Long { value, .. } | Line::Item { value, .. } => self.search_data(value, exported),
             Line::Task(task) => {
                 self.search_data(&task.value, exported);
                 self.search_text(task.key.as_deref().unwrap_or_default(), exported);
@@ -212,6 +212,20 @@ fn lower_goal(session: &Arc<dyn Session>, input: &Input) -> Result<u64> {
          somewhere. If you have, {raising}"
     ));
     Ok(goal)
+}
+
+/// Fails if the cluster's numbers will remain below the positions in the input, which a journal would reject.
+pub(super) fn check_positions(session: &Arc<dyn Session>, input: &Input, goal: Option<Goal>) -> Result {
+    let needed = input.facts.positions;
+    let is_raised = matches!(goal, Some(Goal::BySkip(goal) | Goal::ByNoOps(goal)) if goal >= needed);
+    if gap(session, needed) > 0 && !is_raised {
+        bail!(
+            "the input has a journal whose positions are higher than this cluster's, and a journal's positions \
+             must never decrease; run the import without --allow-lower-tokens, and with the `manage` \
+             permission at /; nothing was imported"
+        );
+    }
+    Ok(())
 }
 
 /// Raises the cluster's numbers to the goal.

@@ -12,7 +12,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use indicatif::ProgressBar;
 
 use super::input::{Input, Resource};
-use super::{queues, singles, tables};
+use super::{journals, queues, singles, tables};
 use crate::args::Import;
 use crate::exit::{Failure, Result, bail};
 use crate::transfer::progress;
@@ -102,6 +102,7 @@ impl<'a> Pass<'a> {
             // Open the queue even in the comparison pass, to check that the servers can import tasks.
             // Creating a queue this way is harmless, because an unused queue is removed automatically.
             Kind::Queue => queues::import(&mut self).await?,
+            Kind::Journal => journals::import(&mut self).await?,
             // Opening the resource would create it, which the comparison pass must not do.
             _ if !self.exists && !self.is_writing => {
                 for record in self.records() {
@@ -162,13 +163,17 @@ impl<'a> Pass<'a> {
         {
             *left = left.saturating_sub(age);
             if *left == 0 {
-                self.bar.inc(1);
-                self.tally.skipped += 1;
-                self.tally.expired += 1;
+                self.count_expired();
                 return None;
             }
         }
         Some(record)
+    }
+
+    pub(super) fn count_expired(&mut self) {
+        self.bar.inc(1);
+        self.tally.skipped += 1;
+        self.tally.expired += 1;
     }
 
     /// Adds a line to the tally, and returns `true` if this pass should write it.

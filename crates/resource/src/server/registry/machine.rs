@@ -9,7 +9,7 @@ use std::time::Duration;
 use atomix_protocol::access::Right;
 use atomix_protocol::feature::Feature;
 use atomix_protocol::{ClusterTime, Index, Sequence, SessionId};
-use atomix_session::{Growth, Participants, QueueGauges, RestoreError, Slice};
+use atomix_session::{Growth, JournalGauges, Participants, QueueGauges, RestoreError, Slice};
 use bytes::Bytes;
 
 use super::releases::Release;
@@ -71,6 +71,7 @@ fn run<R: Resource, T>(code: impl FnOnce() -> T) -> T {
 
 /// The methods of [`Resource`] that the registry calls, in a form that can be used as a trait object.
 pub(crate) trait Machine: Any + Send + Sync {
+    fn created(&mut self, entry: Index);
     fn command(&mut self, cx: &mut CommandContext<'_>, number: u16, body: &Bytes) -> Reply;
     fn query(&self, cx: &QueryContext, number: u16, body: &Bytes) -> Reply;
     fn notify(&mut self, cx: &mut Context<'_>, notification: Notification) -> Slice;
@@ -95,6 +96,7 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn leader_changed(&mut self, cx: &mut Context<'_>);
     fn presence_changed(&mut self, cx: &mut Context<'_>);
     fn queue_gauges(&self, now: ClusterTime) -> Option<QueueGauges>;
+    fn journal_gauges(&self, now: ClusterTime) -> Option<JournalGauges>;
     fn size_change(&self, measure: Measure, caller: Caller, number: u16, body: &Bytes) -> Option<SizeChange>;
     fn standing(&self, request: Caller) -> Standing;
     fn offers(&self, request: Caller) -> Option<Bytes>;
@@ -112,6 +114,12 @@ pub(crate) trait Machine: Any + Send + Sync {
 }
 
 impl<R: Resource> Machine for R {
+    fn created(&mut self, entry: Index) {
+        if let Some(created) = R::HOOKS.created {
+            created(self, entry);
+        }
+    }
+
     fn command(&mut self, cx: &mut CommandContext<'_>, number: u16, body: &Bytes) -> Reply {
         run::<R, _>(|| R::Operations::apply(self, cx, number, body))
     }
@@ -223,6 +231,10 @@ impl<R: Resource> Machine for R {
 
     fn queue_gauges(&self, now: ClusterTime) -> Option<QueueGauges> {
         (R::HOOKS.queue_gauges)(self, now)
+    }
+
+    fn journal_gauges(&self, now: ClusterTime) -> Option<JournalGauges> {
+        (R::HOOKS.journal_gauges)(self, now)
     }
 
     fn size_change(&self, measure: Measure, caller: Caller, number: u16, body: &Bytes) -> Option<SizeChange> {

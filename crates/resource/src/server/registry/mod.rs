@@ -144,9 +144,10 @@ impl Registry {
             None => {
                 let path = Arc::from(open.path.as_str());
                 self.state.last_call.note(cx.index(), &path, kind.name, EntryPoint::Other("the creation"));
-                let Ok(Ok(machine)) = guarded(|| (kind.create)(&open.configuration)) else {
+                let Ok(Ok(mut machine)) = guarded(|| (kind.create)(&open.configuration)) else {
                     return OpenReply::BadConfiguration;
                 };
+                machine::unshared(&mut machine).created(cx.index());
                 let id = ResourceId(cx.index().0);
                 if has_digests(cx, kind.name) {
                     self.state.digester.begin(cx.index(), id, &*machine);

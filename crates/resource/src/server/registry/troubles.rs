@@ -1,4 +1,4 @@
-//! Finds the resources that need an operator's attention, and collects the metrics of queues.
+//! Finds the resources that need an operator's attention, and collects the metrics of queues and journals.
 
 use std::ops::Bound;
 
@@ -14,7 +14,7 @@ const MAX_EXAMINED: usize = 5_000;
 /// The maximum number of problems in one response. This many fit in a frame even with the longest paths and
 /// reasons.
 const MAX_FOUND: usize = 100;
-/// The maximum number of queues in one page.
+/// A page ends once it has this many queues, journals and named readers.
 const MAX_QUEUES: usize = 500;
 
 impl State {
@@ -50,11 +50,17 @@ impl State {
 
     pub(super) fn queues(&self, after: &str, now: ClusterTime) -> QueuePage {
         let mut page = QueuePage::default();
+        let mut of_journals = 0;
         let behind = self.paths.range::<_, str>((Bound::Excluded(after), Bound::Unbounded));
         for (examined, (path, resource)) in (1..).zip(behind) {
-            let gauges = self.resources.get(resource).and_then(|slot| slot.machine.queue_gauges(now));
+            let slot = self.resources.get(resource);
+            let gauges = slot.and_then(|slot| slot.machine.queue_gauges(now));
             page.queues.extend(gauges.map(|gauges| (path.clone(), gauges)));
-            if examined == MAX_EXAMINED || page.queues.len() == MAX_QUEUES {
+            if let Some(gauges) = slot.and_then(|slot| slot.machine.journal_gauges(now)) {
+                of_journals += 1 + gauges.readers.len();
+                page.journals.push((path.clone(), gauges));
+            }
+            if examined == MAX_EXAMINED || page.queues.len() + of_journals >= MAX_QUEUES {
                 page.next = Some(path.clone());
                 break;
             }

@@ -275,6 +275,8 @@ situations! {
     HandlesLeft "program with handles gone, nothing left" FULL;
     /// Three clients together came within one permit of a rate limiter's bound.
     RateLimitReached "rate limit reached by three clients" FULL;
+    /// The totals of a journal's named reader were audited after two of its instances had read the same page.
+    ReadersOverlapped "totals audited after named readers overlapped" FULL;
 }
 
 /// An operation or an event of a kind of resource.
@@ -287,7 +289,7 @@ pub(crate) enum Use {
 }
 
 /// Number of event variants of each kind. Situations cover the kinds of the first release.
-const EVENTS: [(&str, u8); 15] = [
+const EVENTS: [(&str, u8); 16] = [
     ("std/barrier", 1),
     // Workloads never delete it.
     ("std/bus", 1),
@@ -295,6 +297,7 @@ const EVENTS: [(&str, u8); 15] = [
     // Workloads never delete it.
     ("std/group", 5),
     ("std/ids", 0),
+    ("std/journal", 1),
     ("std/latch", 1),
     ("std/lock", 2),
     // Workloads never delete it.

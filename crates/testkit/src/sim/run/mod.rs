@@ -165,6 +165,8 @@ fn run_once(seed: u64, options: &Options, details_from: Time) -> Report {
         world.coverage.count(*situation, 1);
     }
     world.coverage.count(Situation::RateLimitReached, world.workload.results.lock().permits.close_calls);
+    let audits = world.workload.results.lock().appends.audits_after_overlap;
+    world.coverage.count(Situation::ReadersOverlapped, audits);
     world.coverage.faults_of(Class::MessageLoss, world.network.delayed);
     let violation = ended.err().map(|Failure { invariant, detail, subject }| {
         let circumstances = circumstances::describe(&world, subject);

@@ -114,6 +114,9 @@ pub(crate) struct Additions {
     /// The permits per second and the burst of the rate limiter's workload. Zero if clients don't run it.
     #[serde(default)]
     pub(crate) rate_limit: (u64, u64),
+    /// Whether clients run the workloads for journals.
+    #[serde(default)]
+    pub(crate) journals: bool,
 }
 
 impl Additions {
@@ -131,6 +134,7 @@ impl Additions {
             // With a small skip, the numbers overlap the log indexes, so mixing them up has other effects.
             clock_number: r.pick(&[0, 1, 32_000_000_000, 32_000_000_000]).unwrap_or(0),
             rate_limit: if r.chance(0.5) { (r.scale(2, 40), r.range(1, 6)) } else { (0, 0) },
+            journals: r.chance(0.5),
         }
     }
 }

@@ -4,6 +4,7 @@ use atomix::collections::queue::QueueSettings;
 use atomix::resource::Sharing;
 use atomix::*;
 
+use super::journal::retention;
 use crate::contract::frame::{Input, Item, Table, TableOf, burst};
 
 /// Each row opens a resource and drops it unwritten. So the resource itself counts as a claim.
@@ -38,6 +39,7 @@ pub(super) fn openings() -> Table {
             calls shards: atomix.shards::<Item>(&lasting(x), 1).await?;
             calls group: atomix.group::<Item>(&x.path).await?;
             calls topic: atomix.topic::<Item>(&x.path).await?;
+            calls journal: atomix.journal::<Item>(&lasting(x), retention()).await?;
             calls bus: atomix.bus(&x.path).await?;
             calls latch: atomix.latch(&lasting(x), 1).await?;
             calls permissions: atomix.permissions().await?;
@@ -67,6 +69,7 @@ pub(super) fn openings() -> Table {
         DistributedShards { calls open: DistributedShards::<Item>::open(&atomix.session().await?, &lasting(x), 1).await?; }
         DistributedMembershipGroup { calls open: DistributedMembershipGroup::<Item>::open(&atomix.session().await?, &x.path).await?; }
         DistributedTopic { calls open: DistributedTopic::<Item>::open(&atomix.session().await?, &x.path).await?; }
+        DistributedJournal { calls open: DistributedJournal::<Item>::open(&atomix.session().await?, &lasting(x), retention()).await?; }
         DistributedPermissions { calls open: DistributedPermissions::open(&atomix.session().await?).await?; }
     })
 }

@@ -6,6 +6,7 @@
 mod bus;
 mod client;
 mod group;
+mod journal;
 mod locks;
 mod map;
 mod own;
@@ -67,6 +68,7 @@ pub(crate) fn all() -> Vec<Table> {
         client::openings(),
         client::management(),
         rate_limiter::rate_limiter(),
+        journal::journal(),
     ]
 }
 

@@ -14,6 +14,7 @@ mod election;
 mod fencing;
 mod group;
 mod idempotency;
+mod journal;
 mod lock;
 mod map;
 mod own_data;
@@ -148,6 +149,7 @@ pub(crate) struct SharedResults {
     bus: bus_calls::Network,
     keys: idempotency::Keys,
     pub(crate) permits: rate_limiter::Ledger,
+    pub(crate) appends: journal::Appends,
     /// The sessions that an operator may end.
     sessions: BTreeSet<SessionId>,
     /// Whether operators revoke no more grants, and end no more sessions.
@@ -163,6 +165,7 @@ impl SharedResults {
         self.runs.clear();
         self.keys.restored();
         self.permits.restored();
+        self.appends.restored();
     }
 }
 
@@ -258,6 +261,12 @@ pub(crate) fn start(settings: &Settings, mut user: impl FnMut() -> User) -> Vec<
         let client = user().random.next();
         let limited = |_| user().repeat(async move |user| user.use_rate_limiter(client).await);
         tasks.extend((0..rate_limiter::CALLERS).map(limited));
+    }
+    if settings.additions.journals {
+        let mut positions = [None; 2];
+        tasks.push(user().repeat(User::append_items));
+        tasks.push(user().repeat(async move |user| user.follow_journal(&mut positions).await));
+        tasks.extend((0..journal::INSTANCES).map(|_| user().repeat(User::count_events)));
     }
     tasks
 }
