@@ -70,6 +70,12 @@ def test_the_telemetry_example_exports_a_span_and_metrics(dev: Dev) -> None:
     assert '"send /mails"' in output and "atomix_client_call_seconds" in output
 
 
+def test_the_journal_example_bills_and_replays(dev: Dev) -> None:
+    [code] = re.findall(r"```python\n(.*?)```", (ROOT / "docs/guide/journals.md").read_text(), re.DOTALL)
+    variables = os.environ | {"ATOMIX_URL": dev.url}
+    assert subprocess.check_output([sys.executable, "-c", code], env=variables, text=True) == "3\n3\n"
+
+
 def install(source: str, folder: Path) -> Path:
     """Returns the interpreter of a new environment with the package and its newest dependencies."""
 

@@ -19,6 +19,7 @@ from atomix_client import Client, Transaction
 LEAST_CALLS = 3
 PLENTY = 1_000_000_000
 BURST = 1_000_000
+READER = "reader"
 TIMEOUT = 60
 
 # Makes one call, and returns whether its result was right.
@@ -137,9 +138,34 @@ def other_calls(client: Client, work: Work, stack: ExitStack) -> dict[str, Call]
     }
 
 
+def journal_calls(client: Client, work: Work) -> dict[str, Call]:
+    if work.operation not in ("Append", "AppendToFollower", "ReadJournal", "RewindAndAdvance"):
+        return {}
+    journal = client.journal(work.path, str)
+    follower, reader = journal.follow("now"), journal.reader(READER)
+
+    def read() -> bool:
+        pages = [journal.read(limit=4096)]
+        while pages[-1].remaining:
+            pages.append(journal.read(pages[-1].end, limit=4096))
+        return sum(len(page.items) for page in pages) == work.count
+
+    def rewind_and_advance() -> bool:
+        reader.rewind("beginning")
+        reader.advance(page := reader.read(limit=1))
+        return len(page.items) == 1
+
+    return {
+        "Append": lambda: journal.append(work.value) > follower.position,
+        "AppendToFollower": lambda: journal.append(work.value) == follower.next(TIMEOUT).position,
+        "ReadJournal": read,
+        "RewindAndAdvance": rewind_and_advance,
+    }
+
+
 def atomix_calls(client: Client, work: Work, stack: ExitStack) -> dict[str, Call]:
     """Returns the calls by their operation. A handle costs nothing until it is used."""
-    data = map_calls(client, work, stack) | transaction_calls(client, work)
+    data = map_calls(client, work, stack) | transaction_calls(client, work) | journal_calls(client, work)
     return data | coordination_calls(client, work) | other_calls(client, work, stack)
 
 

@@ -73,6 +73,27 @@ class Conflict(NotDone):
     """
 
 
+class Dropped(NotDone):
+    """Raised when a journal has dropped the next item that you would read, instead of skipping it."""
+
+    oldest = 0
+    """The position after which you can read all items that the journal still has."""
+
+
+class UnknownPosition(NotDone):
+    """Raised when you read after a position that the journal never had.
+
+    This happens if the cluster was restored from an older backup, or the journal was deleted and recreated.
+    """
+
+
+class Moved(NotDone):
+    """Raised when a named reader can't advance, because another instance advanced it or someone rewound it.
+
+    If the advance was part of a transaction, none of its writes were applied. You should read again.
+    """
+
+
 class NotAcquired(NotDone):
     """Raised when a wait for a lock, leadership, or the permits of a semaphore or rate limiter times out."""
 

@@ -16,6 +16,7 @@ _KINDS = {
     "elections": "election",
     "groups": "group",
     "ids": "ids",
+    "journals": "journal",
     "locks": "lock",
     "maps": "map",
     "multimaps": "multimap",

@@ -1,5 +1,6 @@
 """The server that the scenarios run against, and the scenario's own access to it."""
 
+import json
 import subprocess
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -14,8 +15,9 @@ from .network import Network
 class Server:
     """One server with a data directory, which the clients under test can only reach through `network`."""
 
-    def __init__(self, stack: ExitStack, folder: Path) -> None:
+    def __init__(self, stack: ExitStack, folder: Path, flags: str = "") -> None:
         self._stack = stack
+        self._flags = flags
         self._folder = folder
         self.address, self._http = reserve_address(stack), reserve_address(stack)
         self.network = stack.enter_context(closing(Network()))
@@ -36,9 +38,16 @@ class Server:
         """Publishes a message, and returns how many subscriptions the cluster sent it to."""
         return int(cli(f"topic publish {topic} {message} --timeout 1m --cluster {self.address}"))
 
+    def has_native_sessions(self) -> bool:
+        """Returns whether any client other than the gateway has a session."""
+        sessions = json.loads(
+            cli(f"session list --json --label runner --timeout 1m --cluster {self.address}")
+        )
+        return any(it["label"] not in ("runner", "HTTP gateway") for it in sessions)
+
     def _start(self) -> subprocess.Popen[str]:
         line = f"serve --data-dir data --listen {self.address} --http {self._http}"
-        line += f" --advertise {self.proxied_address} --bootstrap {self.proxied_address}"
+        line += f" --advertise {self.proxied_address} --bootstrap {self.proxied_address} {self._flags}"
         with (self._folder / "server.log").open("a") as log:
             process = self._stack.enter_context(running(BINARY, *line.split(), cwd=self._folder, stderr=log))
         self.network.server_process = process.pid
@@ -58,6 +67,7 @@ class Observer:
         self.tasks = client.task_queue(f"{path}/tasks", str)
         self.lock = client.lock(f"{path}/lock", timeout=WAIT)
         self.topic = client.topic(f"{path}/topic", str)
+        self.journal = client.journal(f"{path}/journal", str)
 
     def waiting(self) -> list[str]:
         return [task.data for task in self.tasks.list("waiting")]

@@ -14,7 +14,19 @@ from functools import cached_property, lru_cache
 from typing import Any
 from urllib.parse import quote
 
-from .._errors import AtomixError, Denied, Fenced, Lost, NotDone, ResultLost, Unavailable, Unknown
+from .._errors import (
+    AtomixError,
+    Denied,
+    Dropped,
+    Fenced,
+    Lost,
+    Moved,
+    NotDone,
+    ResultLost,
+    Unavailable,
+    Unknown,
+    UnknownPosition,
+)
 from .._tagged import dumps, serialize, tag, untag, untag_response
 from .._time import milliseconds, now
 from .endpoint import Address
@@ -26,7 +38,15 @@ MAX_FENCES = 32
 """The most fences that a gateway accepts with one write."""
 SINGLE_FENCE_ROUTES = ("maps/", "values/", "numbers/", "queues/push/", "queues/pop/", "transactions")
 """The routes for which even a 0.2.0 gateway accepts one fence."""
-_FENCED_ROUTES = (*SINGLE_FENCE_ROUTES, "multimaps/", "sets/", "tasks/submit/", "topics/messages/")
+_JOURNAL_WRITES = ("journals/advance/", "journals/append/", "journals/trim/")
+_FENCED_ROUTES = (
+    *SINGLE_FENCE_ROUTES,
+    *_JOURNAL_WRITES,
+    "multimaps/",
+    "sets/",
+    "tasks/submit/",
+    "topics/messages/",
+)
 
 _VERDICTS = {"not-found", "condition-failed", "refused", "fenced", "wrong-kind", "lost"}
 """Error codes that give the cluster's final decision on a write, which also covers all earlier attempts."""
@@ -36,6 +56,7 @@ _TURNED_AWAY = {401, 403, 429, 501, 507}
 A server reports their effect as `unknown` only because it can't rule out an earlier attempt.
 """
 _ERRORS = {"unauthenticated": Denied, "forbidden": Denied, "fenced": Fenced, "lost": Lost}
+_REASONS = {"dropped": Dropped, "reader-moved": Moved, "unknown-position": UnknownPosition}
 _NOT_DIGIT = re.compile(r"\D")
 
 _quoted_route = lru_cache(256)(quote)
@@ -248,8 +269,10 @@ class Request:
         if reply.code in _VERDICTS and not reply.leaves_doubt:
             self.is_in_doubt = False
         kind = Unavailable if reply.is_transient else _ERRORS.get(reply.code or "", NotDone)
-        error = self.failure(kind, reply.detail, reply.code)
-        if reply.reason == "queue-full":
+        error = self.failure(_REASONS.get(reply.reason or "", kind), reply.detail, reply.code)
+        if isinstance(error, Dropped):
+            error.oldest = int(reply.problem["position"])
+        if reply.reason in ("queue-full", "journal-full"):
             error._is_shortage = True
         error._is_too_large = reply.status in (413, 414, 431)
         return error

@@ -10,6 +10,8 @@ from ._client import Client
 from ._coordination import Election, Group, Lock, Membership, Semaphore
 from ._grant import Claim, Grant, Guard
 from ._ids import IdGenerator
+from ._journal import Follower, Journal, JournalWithin
+from ._journal_reader import Reader, ReaderWithin
 from ._map import Map, MapWithin
 from ._multimap import MultiMap, MultiMapWithin
 from ._queue import Queue, QueueWithin, Taken
@@ -32,10 +34,13 @@ __all__ = [
     "Claim",
     "Client",
     "Election",
+    "Follower",
     "Grant",
     "Group",
     "Guard",
     "IdGenerator",
+    "Journal",
+    "JournalWithin",
     "Lock",
     "Map",
     "MapWithin",
@@ -47,6 +52,8 @@ __all__ = [
     "Queue",
     "QueueWithin",
     "RateLimiter",
+    "Reader",
+    "ReaderWithin",
     "RejoiningMembership",
     "RunningSchedule",
     "Semaphore",

@@ -16,6 +16,7 @@ from . import _bridge
 from ._coordination import Election, Group, Lock, Semaphore
 from ._handle import find_guards, send_write
 from ._ids import IdGenerator
+from ._journal import Journal
 from ._map import Map
 from ._multimap import MultiMap
 from ._queue import Queue
@@ -228,6 +229,13 @@ class Client:
     def topic(self, path: str, type: ValueType[V] = None) -> Topic[V]:
         """Returns a handle to the topic at `path`, whose messages are of the given `type`."""
         return Topic(self._link, path, codec_of(type))
+
+    def journal(self, path: str, type: ValueType[V] = None) -> Journal[V]:
+        """Returns a handle to the journal at `path`, whose items are of the given `type`.
+
+        Unlike other resources, a journal doesn't exist until someone calls `Journal.create`.
+        """
+        return Journal(self._link, path, codec_of(type))
 
     def transaction(self) -> Transaction:
         """Starts a transaction, which changes several resources atomically.

@@ -16,6 +16,7 @@ from .blocking_runtime import Scope, open_scope, run_callers
 ERRORS = {1: "not-done", 3: "not-done", 4: "unknown", 5: "lost", 10: "unmet"}
 TOKENS = {"lock": "ATOMIX_LOCK_TOKEN", "tasks": "ATOMIX_TASK_TOKEN", "shards": "ATOMIX_SHARD_TOKEN"}
 EXIT_CODES = {"done": 0, "fail": 70, "dead": 65, "postpone": 75}
+READER = "billing"
 
 
 class Failed(Exception):
@@ -42,7 +43,9 @@ class Adapter:
 
     def call(self, command: Any, scope: Scope) -> object:
         match command["op"]:
-            case "put" | "add" | "submit" | "publish" | "set_add" | "multimap_put" | "push" if self.guards:
+            case "put" | "add" | "submit" | "publish" | "set_add" | "multimap_put" | "push" | "append" if (
+                self.guards
+            ):
                 # Only a transaction can depend on a guard.
                 self.commit([command])
             case "get":
@@ -74,6 +77,8 @@ class Adapter:
                 signal.pause()
             case "watch" | "subscribe" as stream:
                 getattr(self, stream)(scope)
+            case "follow":
+                self.follow_journal(command["after"], scope)
             case _:
                 return self.call_resource(command)
         return None
@@ -96,6 +101,27 @@ class Adapter:
                 )
             case "schedule":
                 self.run("tasks", "schedule", f"{self.path}/tasks", "s", "tick", "--every=1s")
+            case _:
+                return self.call_journal(command)
+        return None
+
+    def call_journal(self, command: Any) -> object:
+        def run(verb: str, *words: str) -> str:
+            return self.run("journal", verb, f"{self.path}/journal", *words).strip()
+
+        match command["op"]:
+            case "create_journal":
+                run("create", "--max-age=1h", f"--max-bytes={command['max_bytes']}", "--when-full=reject")
+            case "append":
+                return run("append", command["value"])
+            case "read_page":
+                start = run("reader", READER)
+                rows = [line.split("\t") for line in run("read", f"--after={start}").splitlines()]
+                return {"from": start, "to": rows[-1][0] if rows else start, "values": [it[1] for it in rows]}
+            case "advance":
+                run("advance", READER, f"--from={command['from']}", f"--to={command['to']}")
+            case "rewind":
+                return run("rewind", READER, f"--after={command['after']}")
             case _:
                 raise ValueError(f"{command} isn't valid here")
         return None
@@ -156,6 +182,12 @@ class Adapter:
                 return self.part("multimap put", "multimap", key="k", value=command["value"])
             case "push":
                 return self.part("queue push", "queue", value=command["value"])
+            case "append":
+                return self.part("journal append", "journal", value=command["value"])
+            case "advance":
+                return self.part("journal advance", "journal", reader=READER, to=command["to"]) | {
+                    "from": command["from"]
+                }
         raise ValueError(f"{command} isn't valid in a transaction")
 
     def part(self, op: str, name: str, **fields: object) -> dict[str, Any]:
@@ -176,6 +208,17 @@ class Adapter:
                     scope.send({"ok": ["remove", key]})
                 case {"key": key, "new": value}:
                     scope.send({"ok": ["put", key, value]})
+
+    def follow_journal(self, after: str, scope: Scope) -> None:
+        path = f"{self.path}/journal"
+        line = [*self.atomix, "journal", "follow", path, f"--after={after}", "--json"]
+        with subprocess.Popen(line, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
+            for text in process.stdout or ():
+                if text.startswith("{"):
+                    scope.send({"ok": [json.loads(text)[field] for field in ("position", "value")]})
+                elif text.rstrip().endswith(f"following {path}"):
+                    scope.send({"ok": ["following"]})
+        raise Failed(ERRORS.get(process.returncode, "other"))
 
     def subscribe(self, scope: Scope) -> None:
         # The command reports a gap by exiting.

@@ -4,11 +4,11 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from atomix_client import AtomixError, Dead, Fenced, Lost, NotDone, Postpone, Synced, Unknown, Unmet
+from atomix_client import AtomixError, Dead, Fenced, Lost, NotDone, Page, Postpone, Synced, Unknown, Unmet
 from atomix_client.aio import Attempt, Client, Guard, Shard, Transaction
 from tests.clients.adapters import blocking_runtime as threads
 from tests.clients.adapters.asyncio_runtime import Scope, open_scope, run_callers
-from tests.clients.adapters.python_resources import call_resource
+from tests.clients.adapters.python_resources import READER, call_resource, page_of, start_of
 
 ERRORS = {Unknown: "unknown", Lost: "lost", Fenced: "lost", Unmet: "unmet", NotDone: "not-done"}
 
@@ -34,6 +34,7 @@ class Adapter:
         self.tasks = self.client.task_queue(f"{path}/tasks", str)
         self.lock = self.client.lock(f"{path}/lock")
         self.topic = self.client.topic(f"{path}/topic", str)
+        self.journal = self.client.journal(f"{path}/journal", str)
 
     async def serve(self, guard: Guard | None, **greeting: object) -> str:
         """Opens a scope and runs its commands. Returns how the runner wants it to end."""
@@ -68,6 +69,10 @@ class Adapter:
                 await self.topic.publish(command["message"])
             case "transact":
                 await self.client.transact(partial(self.run_transaction, guard))
+            case "process":
+                await (await self.journal.reader(READER)).process(partial(self.run_transaction, guard))
+            case "follow":
+                await self.follow(command, scope)
             case "lock":
                 async with self.lock as held:
                     await self.serve(held, scope="lock", token=held.token)
@@ -97,8 +102,11 @@ class Adapter:
     async def own(self, shard: Shard) -> None:
         await self.serve(shard, scope="shard", shard=shard.id, token=shard.token)
 
-    async def run_transaction(self, guard: Guard | None, txn: Transaction) -> None:
-        async with open_scope(self.runner, scope="transaction") as scope:
+    async def run_transaction(
+        self, guard: Guard | None, txn: Transaction, page: Page[str] | None = None
+    ) -> None:
+        values = [item.value for item in page.items] if page else None
+        async with open_scope(self.runner, scope="transaction", values=values) as scope:
             while (command := await scope.next())["op"] != "return":
                 scope.send({"ok": await self.call_within(txn, command, guard)})
         if command["result"] != "done":
@@ -116,6 +124,10 @@ class Adapter:
                 await self.users.within(txn).update(command["key"], partial(with_note, command["note"]))
             case "submit":
                 self.tasks.within(txn).submit(command["task"])
+            case "append":
+                self.journal.within(txn).append(command["value"])
+            case "advance":
+                (await self.journal.reader(READER)).within(txn).advance(page_of(command))
             case "require_absent":
                 self.map.within(txn).require_absent(command["key"])
             case "complete" if isinstance(guard, Attempt):
@@ -134,6 +146,12 @@ class Adapter:
                 scope.send({"ok": ["remove", change.key]})
             else:
                 scope.send({"ok": ["put", change.key, change.value]})
+
+    async def follow(self, command: Any, scope: Scope) -> None:
+        follower = await self.journal.follow(start_of(command))
+        scope.send({"ok": ["following"]})
+        async for item in follower:
+            scope.send({"ok": [str(item.position), item.value]})
 
     async def view(self, scope: Scope) -> None:
         async with self.map.view() as view:

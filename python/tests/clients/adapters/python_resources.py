@@ -2,9 +2,11 @@
 
 from typing import Any
 
-from atomix_client import Schedule
-from atomix_client.aio import Client
+from atomix_client import Item, Page, Schedule
+from atomix_client.aio import Client, Journal
 from tests.support.tasks import sleep
+
+READER = "billing"
 
 
 async def call_resource(client: Client, path: str, command: Any) -> object:
@@ -24,6 +26,32 @@ async def call_resource(client: Client, path: str, command: Any) -> object:
         case "schedule":
             async with client.task_queue(f"{path}/tasks", str).schedule("s", Schedule.every(1), "tick"):
                 await sleep(3600)
+        case _:
+            return await call_journal(client.journal(f"{path}/journal", str), command)
+    return None
+
+
+def start_of(command: Any) -> Any:
+    return int(command["after"]) if command["after"].isdigit() else command["after"]
+
+
+def page_of(command: Any) -> Page[str]:
+    return Page(int(command["from"]), [Item(int(command["to"]), 0, "")], 0)
+
+
+async def call_journal(journal: Journal[str], command: Any) -> object:
+    match command["op"]:
+        case "create_journal":
+            await journal.create(max_age=3600, max_bytes=command["max_bytes"], when_full="reject")
+        case "append":
+            return str(await journal.append(command["value"]))
+        case "read_page":
+            page = await (await journal.reader(READER)).read()
+            return {"from": str(page.after), "to": str(page.end), "values": [it.value for it in page.items]}
+        case "advance":
+            await (await journal.reader(READER)).advance(page_of(command))
+        case "rewind":
+            return str(await (await journal.reader(READER)).rewind(start_of(command)))
         case _:
             raise ValueError(f"{command} isn't valid here")
     return None
