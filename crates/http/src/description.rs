@@ -20,7 +20,7 @@ use crate::problem::{PROBLEM_JSON, Problem, ProblemBody};
 use crate::request::style;
 
 const SUMMARY: &str = "The HTTP API for Atomix's replicated maps, sets, multimaps, values, numbers, IDs, \
-    topics, queues, locks, semaphores, elections, groups and rate limiters. \
+    topics, journals, queues, locks, semaphores, elections, groups and rate limiters. \
     `{path}` is the path of a resource and may contain slashes. \
     Every error has an `effect` field that tells you whether the request took effect: \
     `not-done`, `unknown` or `done`. To let operators see which program is busy, send the same `program`, \

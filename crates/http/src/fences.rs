@@ -6,7 +6,7 @@
 
 use atomix::resource::Handle;
 use atomix::resource::idempotency::Finding;
-use atomix::{FencingToken, Transaction, TransactionError, Version};
+use atomix::{FencingToken, JournalError, Transaction, TransactionError, Version};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
@@ -175,7 +175,9 @@ fn problem(error: TransactionError) -> Problem {
             Problem::new(Code::Contended, "not done: this write kept conflicting with other writes; retry")
         }
         TransactionError::Refused(_, ref refusal) => {
-            Problem::new(Code::Refused, format!("not done: {refusal}")).because(Reason::of(&error))
+            Problem::new(Code::Refused, format!("not done: {refusal}"))
+                .because(Reason::of(&error))
+                .of_journal(JournalError::of_transaction(&error))
         }
         TransactionError::Failed(_, error) => error.into(),
         error => error.into(),

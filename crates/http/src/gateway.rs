@@ -13,7 +13,7 @@ use crate::callers::Callers;
 use crate::events::Budget;
 use crate::problem::{Code, Problem};
 use crate::request::{self, Hosts};
-use crate::{Limits, dashboard, data, description, holding, operators, queues, rate_limiters};
+use crate::{Limits, dashboard, data, description, holding, journals, operators, queues, rate_limiters};
 
 /// A set of routes along with their OpenAPI descriptions. One registration provides both, so they can't get
 /// out of sync.
@@ -65,10 +65,11 @@ impl Gateway {
     /// You can call this method outside a tokio runtime. The router only needs a runtime to handle requests.
     pub fn router(&self) -> Router {
         let recorded = data::routes().merge(queues::routes()).merge(rate_limiters::recorded_routes());
-        let recorded = recorded.merge(holding::recorded_routes());
+        let recorded = recorded.merge(holding::recorded_routes()).merge(journals::routes());
         let repeatable = request::idempotency::repeatable(recorded, &self.shared)
             .merge(rate_limiters::routes())
-            .merge(queues::unrecorded_routes());
+            .merge(queues::unrecorded_routes())
+            .merge(journals::unrecorded_routes());
         let routes = repeatable.merge(holding::routes()).merge(operators::routes(&self.shared));
         let api = description::serve(routes)
             .method_not_allowed_fallback(async || {

@@ -43,6 +43,7 @@ mod events;
 mod fences;
 mod gateway;
 mod holding;
+mod journals;
 #[doc(hidden)]
 pub mod json;
 mod limits;

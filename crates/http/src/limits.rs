@@ -48,7 +48,7 @@ pub struct Limits {
     #[doc(alias = "max_ttl")]
     pub longest_ttl: Duration,
     /// The maximum time that one request can wait to acquire something, such as a lock, or to get the outcome
-    /// of a task. Defaults to 30 seconds.
+    /// of a task or a journal's next item. Defaults to 30 seconds.
     pub wait_time: Duration,
     /// The maximum number of open event streams. Defaults to 8,192.
     pub streams: usize,
@@ -57,7 +57,8 @@ pub struct Limits {
     ///
     /// The newest event of each subscription is kept even if that exceeds the limit, and a stream with
     /// `sync=true` keeps up to 8 KiB of earlier unread events too. At twice the limit, the gateway rejects new
-    /// subscriptions.
+    /// subscriptions. A journal's stream keeps up to 32 KiB of unread events, which only count if they are
+    /// larger.
     pub event_bytes: usize,
 }
 

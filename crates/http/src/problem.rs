@@ -6,13 +6,14 @@ use std::time::Duration;
 use atomix::resource::shortage::FullQueue;
 use atomix::resource::text::brief;
 use atomix::transaction::TransactionError;
-use atomix::{Denial, Effect, Error, HasEffect, NotDone, ResourceError};
+use atomix::{Denial, Effect, Error, HasEffect, JournalError, NotDone, ResourceError};
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::json::journals::JournalPosition;
 use crate::json::milliseconds;
 use crate::request::sizes;
 
@@ -113,7 +114,9 @@ pub(crate) enum Outcome {
 /// `key-used` means that the `Idempotency-Key` belongs to an item or task that the session no longer holds.
 /// `credentials-unconfirmed` means that the servers reject your credentials, but have no leader to confirm it.
 /// `waiting-period` means that the cluster was just restored or copied, and doesn't grant locks, permits,
-/// leadership, memberships or tasks yet. Future versions may add reasons.
+/// leadership, memberships or tasks yet. `journal-full` means that a journal has no space for an item. `dropped`
+/// means that a journal no longer has the next item. `unknown-position` means that it never had this position.
+/// `reader-moved` means that a named reader isn't at the expected position. Future versions may add reasons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Reason {
@@ -122,6 +125,10 @@ pub(crate) enum Reason {
     KeyUsed,
     CredentialsUnconfirmed,
     WaitingPeriod,
+    JournalFull,
+    Dropped,
+    UnknownPosition,
+    ReaderMoved,
 }
 
 impl Reason {
@@ -146,6 +153,11 @@ pub(crate) struct ProblemBody<'a> {
     reason: Option<Reason>,
     #[serde(skip_serializing_if = "Option::is_none")]
     grant: Option<u64>,
+    /// With the reason `dropped`, the position after which you can read all remaining items. With
+    /// `reader-moved`, the reader's position.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, nullable = false)]
+    position: Option<JournalPosition>,
     /// With the reason `waiting-period`, the milliseconds until that period ends. The `Retry-After` header
     /// has the same time in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -163,6 +175,8 @@ pub(crate) struct Problem {
     pub(crate) reason: Option<Reason>,
     /// The current number of a grant, if the request was rejected because the session holds that grant.
     pub(crate) grant: Option<u64>,
+    /// The position in a journal from which the caller can continue.
+    pub(crate) position: Option<JournalPosition>,
     /// How long the problem will last, if that is known.
     pub(crate) retry_after: Option<Duration>,
     pub(crate) detail: String,
@@ -170,11 +184,35 @@ pub(crate) struct Problem {
 
 impl Problem {
     pub(crate) fn new(code: Code, detail: impl Display) -> Self {
-        Problem { code, reason: None, grant: None, retry_after: None, detail: detail.to_string() }
+        Problem {
+            code,
+            reason: None,
+            grant: None,
+            position: None,
+            retry_after: None,
+            detail: detail.to_string(),
+        }
     }
 
     pub(crate) fn because(self, reason: impl Into<Option<Reason>>) -> Self {
         Problem { reason: reason.into(), ..self }
+    }
+
+    /// Makes the problem more specific if a journal's rejection caused it.
+    pub(crate) fn of_journal(self, error: Option<&JournalError>) -> Self {
+        let at = |reason, position, problem: Self| Problem {
+            position: Some(JournalPosition(position)),
+            ..problem.because(reason)
+        };
+        match error {
+            Some(JournalError::Full) => self.because(Reason::JournalFull),
+            Some(JournalError::Dropped { oldest }) => at(Reason::Dropped, *oldest, self),
+            Some(JournalError::UnknownPosition { .. }) => self.because(Reason::UnknownPosition),
+            Some(JournalError::Moved { position }) => at(Reason::ReaderMoved, *position, self),
+            Some(JournalError::NoSuchReader) => Problem { code: Code::NotFound, ..self },
+            Some(JournalError::Unreadable { .. }) => Problem { code: Code::Unreadable, ..self },
+            _ => self,
+        }
     }
 
     /// Returns the problem for an invalid request. `detail` is shortened, because it may quote the caller's
@@ -214,6 +252,7 @@ impl Problem {
             code: self.code,
             reason: self.reason,
             grant: self.grant,
+            position: self.position,
             retry_after_ms: self.retry_after.map(milliseconds),
             effect: self.code.effect(),
             detail: &self.detail,
@@ -265,7 +304,11 @@ impl<E: Into<Error>> From<E> for Problem {
         {
             return Problem::new(code, format!("{error}; {advice}"));
         }
-        Problem::new(code, &error).because(Reason::of(&error).filter(|_| code == Code::Refused))
+        let problem = Problem::new(code, &error);
+        if code != Code::Refused {
+            return problem;
+        }
+        problem.because(Reason::of(&error)).of_journal(error.downcast_ref())
     }
 }
 

@@ -10,6 +10,7 @@ mod holding;
 #[cfg(feature = "http2")]
 mod http2;
 mod idempotency;
+mod journals;
 mod numbered_writes;
 mod numbers;
 mod operators;

@@ -17,6 +17,7 @@ const INDEXES: &str = "session version applied_index commit_index OpenedSession.
 const COUNTS: &str = "grant server leader term lag total limit entries bytes commands sessions subscriptions \
     survives ready due delayed unreadable in_hand dead capacity read_micros counters gauges pid \
     burst cost RateDecision.remaining RateLimiterStatus.keys RateLimiterStatus.waiting \
+    JournalPage.remaining JournalRetention.max_bytes JournalStatus.items JournalTrimmed.dropped \
     ClusterQueue.tasks ClusterParticipantPage.next /v1/cluster/participants.page";
 /// Users' own numbers.
 const DATA: &str = "if_equals";

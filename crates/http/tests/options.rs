@@ -43,6 +43,7 @@ const CURRENT: &str = "current";
 /// Returns each route that has a parameter, with all ways to call it without that parameter.
 async fn routes_with(http: &Http, option: &str) -> Vec<Vec<Request>> {
     let description = http.get("/v1/openapi.json").await.ok();
+    let position = prepare_journal(http).await;
     let mut routes = Vec::new();
     for (path, item) in description["paths"].as_object().unwrap() {
         for (method, operation) in item.as_object().unwrap() {
@@ -62,6 +63,8 @@ async fn routes_with(http: &Http, option: &str) -> Vec<Vec<Request>> {
                 }
                 let value = if name.ends_with("_ms") {
                     json!(600_000)
+                } else if path.starts_with("/v1/journals/") && name != "reader" {
+                    position.clone()
                 } else {
                     sample(&description, &parameter["schema"])
                 };
@@ -101,6 +104,9 @@ fn bodies(description: &Value, operation: &Value) -> impl Iterator<Item = String
             Some("Transaction") => {
                 vec![json!({"then": [{"op": "long add", "path": "/numbers", "value": 1}]})]
             }
+            Some("JournalRetention") => {
+                vec![json!({"max_age_ms": 86_400_000, "max_bytes": 2 << 20, "when_full": "reject"})]
+            }
             // The prepared state has the number 1.
             _ => vec![Some(sample(description, schema)).filter(|body| *body != 1).unwrap_or(json!(2))],
         },
@@ -110,6 +116,14 @@ fn bodies(description: &Value, operation: &Value) -> impl Iterator<Item = String
 
 const TEXT_KEY: &str = "maps?key=1&json_key=false";
 const JSON_KEY: &str = "maps?key=1&json_key=true";
+
+/// Creates a journal and a reader, or restores their settings. Returns the position at which the reader stays.
+async fn prepare_journal(http: &Http) -> Value {
+    let retention = json!({"max_age_ms": 86_400_000, "max_bytes": 1 << 20, "when_full": "reject"});
+    http.post("/v1/journals/create/journals", &retention).await.ok();
+    http.put("/v1/journals/retention/journals", &retention).await.ok();
+    http.put("/v1/journals/reader/journals?reader=1", "").await.ok()["position"].take()
+}
 
 /// Gives each kind of data a value, or removes the values.
 async fn prepare(http: &Http, has_values: bool) {
@@ -134,6 +148,7 @@ async fn prepare(http: &Http, has_values: bool) {
     http.put("/v1/numbers/value/numbers", 1).await.ok();
     http.post("/v1/queues/push/queues", 1).await.ok();
     http.put("/v1/tasks/settings/tasks", json!({})).await.ok();
+    prepare_journal(http).await;
 }
 
 /// Returns all that the routes can change, with versions.
@@ -146,11 +161,12 @@ async fn state(http: &Http) -> Value {
         "/v1/numbers/value/numbers".into(),
         "/v1/multimaps/entries/multimaps".into(),
         "/v1/semaphores/permits/semaphores".into(),
+        "/v1/journals/latest/journals?limit=1".into(),
         "/v1/queues/counts/queues".into(),
         "/v1/tasks/counts/tasks".into(),
     ] {
         let mut reply = http.get(&uri).await;
-        for changing_with_time in ["longest_wait_ms", "resumes_in_ms"] {
+        for changing_with_time in ["longest_wait_ms", "resumes_in_ms", "items"] {
             reply.json.as_object_mut().and_then(|fields| fields.remove(changing_with_time));
         }
         assert!(reply.status == 200 || !uri.contains("counts"), "{uri}: {reply:?}");
@@ -358,6 +374,8 @@ async fn each_stream_resumes_at_each_of_its_ids_without_a_loss() {
                 "values" => _ = http.put("/v1/values/value/values", number).await.ok(),
                 "numbers" => _ = http.put("/v1/numbers/value/numbers", number).await.ok(),
                 "topics" => _ = http.post("/v1/topics/messages/topics", number).await.ok(),
+                // An item's age differs between reads, so the tests in `journals` resume these streams.
+                "journals" => break,
                 "elections" if candidacy.take().is_some() => {}
                 "elections" => candidacy = Some(election.on_election().await.unwrap()),
                 "groups" if number % 2 == 0 => _ = group.join().await.unwrap(),

@@ -99,7 +99,8 @@ async fn rights_at_another_prefix_open_no_resource() {
             let mut uri = path.replace("{path}", "secret?");
             for parameter in operation["parameters"].as_array().unwrap() {
                 let is_needed = parameter["required"] == true
-                    || ["id", "grant", "every_ms"].contains(&parameter["name"].as_str().unwrap());
+                    || ["id", "grant", "every_ms"].contains(&parameter["name"].as_str().unwrap())
+                    || (parameter["name"] == "after" && path.contains("/rewind/"));
                 if parameter["in"] == "query" && is_needed {
                     let value = sample(&description, &parameter["schema"]).to_string();
                     uri += &format!("&{}={}", parameter["name"].as_str().unwrap(), value.trim_matches('"'));

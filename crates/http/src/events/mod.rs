@@ -4,9 +4,10 @@
 //! [`Feed`], which is one subscription in the cluster. The feed's task immediately appends each event to a
 //! buffer called the *ring*, and each reader only keeps a position in that ring. A stalled reader therefore
 //! delays neither the cluster nor other readers, and costs little more than its connection. The exception is
-//! a [`private`] stream, which has a feed to itself.
+//! a [`private`] stream, which has a feed to itself. A [`pulled`] stream needs no feed at all.
 
 mod private;
+mod pulled;
 mod reader;
 mod ring;
 
@@ -28,6 +29,7 @@ use tokio::time::{Instant, interval, sleep_until};
 use utoipa::IntoParams;
 
 pub(crate) use self::private::private_stream;
+pub(crate) use self::pulled::{Batch, pulled_stream};
 pub(crate) use self::reader::ended_stream;
 pub(crate) use self::ring::Budget;
 use self::ring::Ring;
@@ -36,7 +38,7 @@ use crate::json::Style;
 use crate::problem::{Code, Problem, Result};
 
 /// How often an idle stream sends a comment, which keeps proxies from closing the connection.
-const HEARTBEAT: Duration = Duration::from_secs(15);
+pub(crate) const HEARTBEAT: Duration = Duration::from_secs(15);
 /// How long the session behind an event stream must be suspended before the stream reports it. Shorter
 /// suspensions aren't reported, because every new session starts out briefly suspended.
 const BRIEF_SUSPENSION: Duration = Duration::from_millis(500);
@@ -100,6 +102,10 @@ impl Resume {
     pub(crate) fn of(headers: &HeaderMap) -> Self {
         let header = headers.get("last-event-id").filter(|id| !id.is_empty());
         Resume { last: header.map(|id| String::from_utf8_lossy(id.as_bytes()).into_owned()) }
+    }
+
+    pub(crate) fn last(&self) -> Option<&str> {
+        self.last.as_deref()
     }
 }
 

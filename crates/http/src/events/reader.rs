@@ -22,8 +22,10 @@ use crate::problem::Problem;
 /// events, so a stalled reader can't keep a large event in memory.
 pub(super) const CHUNK_BYTES: usize = 8 << 10;
 /// The first line of every stream, which tells browsers how many milliseconds to wait before reconnecting.
-const RETRY: &str = "retry: 1000\n";
-const HEADERS: [(HeaderName, &str); 2] = [
+pub(super) const RETRY: &str = "retry: 1000\n";
+/// What an idle stream sends as its heartbeat.
+pub(super) const COMMENT: &[u8] = b":\n\n";
+pub(super) const HEADERS: [(HeaderName, &str); 2] = [
     // Without a charset, Python's requests library decodes the text as Latin-1.
     (CONTENT_TYPE, "text/event-stream; charset=utf-8"),
     // Without this header, nginx would delay events until its buffer is full.
@@ -113,7 +115,7 @@ impl Reader {
             tokio::select! {
                 _ = self.changes.changed() => {}
                 _ = self.is_stopping.changed() => {}
-                () = sleep_until(heartbeat_at) => return Some(Ok(Bytes::from_static(b":\n\n"))),
+                () = sleep_until(heartbeat_at) => return Some(Ok(Bytes::from_static(COMMENT))),
             }
         }
         None

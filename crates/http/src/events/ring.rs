@@ -62,12 +62,31 @@ impl Budget {
         ))
     }
 
+    /// Counts memory outside the ring buffers until the result is dropped. Fails like [`Budget::admit_feed`].
+    pub(super) fn charge(self: &Arc<Self>, bytes: usize) -> Result<Charge> {
+        self.admit_feed()?;
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        Ok(Charge { budget: self.clone(), bytes })
+    }
+
     /// Returns how many bytes one ring buffer may currently keep. While the buffers together exceed the
     /// memory budget, none of them may keep more than an equal share.
     fn allowance(&self) -> usize {
         let is_used_up = self.bytes.load(Ordering::Relaxed) > self.max_bytes;
         let parts = if is_used_up { self.rings.load(Ordering::Relaxed) } else { 1 };
         self.max_bytes / parts.max(LARGEST_PART)
+    }
+}
+
+/// Bytes that count toward a [`Budget`].
+pub(super) struct Charge {
+    budget: Arc<Budget>,
+    bytes: usize,
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.budget.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 

@@ -3,11 +3,13 @@
 //! Where their released field names differ, each of them adds those fields itself.
 //!
 //! Every number that Atomix generates must either fit in [`MAX_EXACT`] or be a [`TaskNumber`]. Entry numbers
-//! fit. Task IDs and tokens are multiples of entry numbers, and can be too large after a restore.
+//! fit. Task IDs and tokens are multiples of entry numbers, and can be too large after a restore. So can
+//! the positions in a journal, which are always strings.
 
 mod clients;
 mod data;
 pub(crate) mod edits;
+pub mod journals;
 pub(crate) mod reads;
 mod shards;
 mod spelling;

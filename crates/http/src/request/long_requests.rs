@@ -20,8 +20,9 @@ use crate::callers::Caller;
 use crate::problem::{Code, Problem, Result};
 
 /// The routes whose handlers call [`Caller::check_may_wait`] before they wait.
-const CHECKING_ROUTES: [&str; 7] = [
+const CHECKING_ROUTES: [&str; 8] = [
     "/v1/elections/leader/",
+    "/v1/journals/items/",
     "/v1/locks/holder/",
     "/v1/queues/take/",
     "/v1/rate-limiters/acquire/",

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use atomix::collections::queue::op::NAME_BYTES;
 use atomix::collections::queue::{Submitted, TaskOptions};
+use atomix::messaging::journal::Position;
 use atomix::resource::encoding::Any;
 use atomix::{Deferred, Index, Transaction, TransactionError};
 
@@ -66,6 +67,9 @@ pub(super) enum Effect {
     QueuePush(Any),
     QueuePop,
     Publish(Any),
+    Append(Any),
+    Advance(String, Position, Position),
+    Trim(Position),
     Submit(Any, TaskOptions),
     CancelById(Index),
     CancelByKey(String),
@@ -99,6 +103,11 @@ pub(super) const EFFECTS: &[Operation<Effect>] = &[
     op("queue push", Kind::Queue, &["value"], |part| part.value().map(QueuePush)),
     op("queue pop", Kind::Queue, &[], |_| Ok(QueuePop)),
     op("topic publish", Kind::Topic, &["value"], |part| part.value().map(Publish)),
+    op("journal append", Kind::Journal, &["value"], |part| part.value().map(Append)),
+    op("journal advance", Kind::Journal, &["reader", "from", "to"], |part| {
+        Ok(Advance(part.text("reader")?.into(), part.position("from")?, part.position("to")?))
+    }),
+    op("journal trim", Kind::Journal, &["through"], |part| part.position("through").map(Trim)),
     op(
         "tasks submit",
         Kind::Tasks,
@@ -165,6 +174,7 @@ impl Effect {
         let variable = || handles.values[path].within(txn);
         let long = || handles.longs[path].within(txn);
         let queue = || handles.queues[path].within(txn);
+        let journal = || &handles.journals[path];
         let tasks = || handles.tasks[path].within(txn);
         match self {
             MapPut(key, value, Expiry { ttl, keeps_ttl }) => {
@@ -198,10 +208,13 @@ impl Effect {
             ValueClear => _ = variable().clear(),
             LongSet(number) => _ = long().set(*number),
             QueuePush(item) => _ = queue().push(item),
+            Advance(name, from, to) => _ = journal().existing_reader(name).within(txn).advance(*from, *to),
             TaskDone(token) => tasks().done_for_caller(*token),
             LongAdd(delta) => return later(long().add(*delta), |sum| Answer::value(integer(sum))),
             QueuePop => return later(queue().pop(), Answer::item),
             Publish(message) => return later(handles.topics[path].within(txn).publish(message), published),
+            Append(item) => return later(journal().within(txn).append(item), appended),
+            Trim(through) => return later(journal().within(txn).trim(*through), trimmed),
             Submit(task, options) => return later(tasks().submit_with(task, options.clone()), submitted),
             CancelById(id) => return later(tasks().cancel(*id), cancelled),
             CancelByKey(key) => return later(tasks().cancel_by_key(key), cancelled),
@@ -216,6 +229,14 @@ fn later<T: 'static>(result: Deferred<T>, answer: fn(T) -> Answer) -> DeferredAn
 
 fn published(subscriptions: u64) -> Answer {
     Answer::One(vec![("subscriptions", integer(subscriptions))])
+}
+
+fn appended(position: Position) -> Answer {
+    Answer::One(vec![("position", Any::Text(position.to_string()))])
+}
+
+fn trimmed(items: u64) -> Answer {
+    Answer::One(vec![("dropped", integer(items))])
 }
 
 fn submitted(task: Submitted) -> Answer {

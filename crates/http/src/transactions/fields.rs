@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
+use atomix::messaging::journal::Position;
 use atomix::resource::encoding::Any;
 use atomix::resource::text::shortened;
 use atomix::{Index, Version};
@@ -132,6 +133,10 @@ impl Fields<'_> {
 
     pub(super) fn index(&self, name: &str) -> Parsed<Index> {
         self.integer(name, 0..=u64::MAX).map(Index)
+    }
+
+    pub(super) fn position(&self, name: &str) -> Parsed<Position> {
+        self.integer(name, 0..=u64::MAX).map(Position::from)
     }
 
     pub(super) fn text(&self, name: &str) -> Parsed<&str> {

@@ -2,7 +2,7 @@
 //!
 //! A resource that doesn't exist yet is opened too, because the servers otherwise couldn't check at commit
 //! time that it is still empty. If nothing is written to such a resource, the servers remove it once no
-//! session has it open.
+//! session has it open. A journal is the exception, because it can't be created without a retention.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,9 +14,9 @@ use atomix::coordination::shards::Shards;
 use atomix::resource::encoding::Any;
 use atomix::resource::{Handle, Resource, ResourceId, delegation};
 use atomix::{
-    Atomix, DistributedLong, DistributedMap, DistributedMultiMap, DistributedQueue, DistributedSet,
-    DistributedTaskQueue, DistributedTopic, DistributedValue, Error, FencingToken, Index, NotDone,
-    ResourceError, Sharing,
+    Atomix, DistributedJournal, DistributedLong, DistributedMap, DistributedMultiMap, DistributedQueue,
+    DistributedSet, DistributedTaskQueue, DistributedTopic, DistributedValue, Error, FencingToken, Index,
+    NotDone, ResourceError, Sharing,
 };
 use futures_util::future::join_all;
 
@@ -44,6 +44,7 @@ pub(super) enum Kind {
     /// complete the tasks of delegated sessions.
     TakenTasks,
     Topic,
+    Journal,
     LockGrants,
     ElectionGrants,
     ShardGrants,
@@ -74,6 +75,7 @@ pub struct Handles {
     pub(super) queues: ByPath<DistributedQueue<Any>>,
     pub(super) tasks: ByPath<DistributedTaskQueue<Any>>,
     pub(super) topics: ByPath<DistributedTopic<Any>>,
+    pub(super) journals: ByPath<DistributedJournal<Any>>,
     /// A fencing token template for each path. Only the resource's ID is set, and the condition supplies the
     /// token number.
     pub(super) grants: ByPath<FencingToken>,
@@ -112,6 +114,7 @@ impl Handles {
             Kind::Queue => client.forget::<DistributedQueue<Any>>(path),
             Kind::Tasks | Kind::TakenTasks => client.forget::<DistributedTaskQueue<Any>>(path),
             Kind::Topic => client.forget::<DistributedTopic<Any>>(path),
+            Kind::Journal => client.forget::<DistributedJournal<Any>>(path),
             // These handles are never cached. The cluster rejects a token for a deleted lock as "not held"
             // rather than "deleted", so we couldn't tell that a cached handle was stale.
             Kind::LockGrants | Kind::ElectionGrants | Kind::ShardGrants | Kind::TaskGrants => {}
@@ -157,6 +160,7 @@ impl Handles {
         self.queues.extend(other.queues);
         self.tasks.extend(other.tasks);
         self.topics.extend(other.topics);
+        self.journals.extend(other.journals);
         self.grants.extend(other.grants);
     }
 
@@ -180,6 +184,7 @@ impl Handles {
                 source.check_completions().await?;
             }
             Kind::Topic => source.open(path, &mut self.topics).await?,
+            Kind::Journal => source.open(path, &mut self.journals).await?,
             _ if atomix.exists(path).await?.is_none() => {
                 // An idle lock may have been removed since the original request. A replay can use a
                 // placeholder token, because its result comes from the idempotency record.

@@ -4,7 +4,7 @@ mod schema;
 
 use atomix::resource::encoding::Any;
 use atomix::resource::idempotency::{Finding, KeyedRequest};
-use atomix::{Transaction, TransactionError};
+use atomix::{JournalError, Transaction, TransactionError};
 use axum::Extension;
 use axum::http::HeaderValue;
 use axum::response::{IntoResponse, Response};
@@ -185,6 +185,7 @@ impl<'a> Run<'a> {
                 TransactionError::Refused(_, ref refusal) => {
                     Problem::new(Code::Refused, format!("not done: {refusal}; nothing was changed"))
                         .because(Reason::of(&error))
+                        .of_journal(JournalError::of_transaction(&error))
                 }
                 TransactionError::Failed(_, error) => client.explain(&place.path, error.into()),
                 error => error.into(),

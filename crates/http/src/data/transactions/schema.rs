@@ -73,7 +73,8 @@ fn field(operation: &str, name: &str) -> ObjectBuilder {
         "ttl" | "delay" => {
             of_type(Type::String).pattern(Some("^ *[0-9]+ *(ms|s|m|h|d) *$")).examples(["30s"])
         }
-        "prefix" => of_type(Type::String),
+        "from" | "to" | "through" => integer().description(Some("A position in the journal.")),
+        "prefix" | "reader" => of_type(Type::String),
         "keep_ttl" => of_type(Type::Boolean).description(Some(
             "Keeps the expiration time of an existing value, in which case `ttl` only applies to a new one.",
         )),
