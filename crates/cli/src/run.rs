@@ -204,6 +204,7 @@ async fn execute(
         Command::Barrier(args) => coordination::run_barrier(args).await?,
         Command::Latch(args) => coordination::run_latch(args).await?,
         Command::Topic(args) => topic::run(args).await?,
+        Command::Journal(args) => crate::resources::journal::run(args).await?,
         Command::Delete { at, force, recursive: false } => management::delete(&at, force).await?,
         Command::Delete { at, force, recursive: true } => management::delete_folder(&at, force).await?,
         Command::Export(args) => transfer::export::run(&args).await?,

@@ -30,6 +30,7 @@ async fn each_handle_names_the_path_under_which_it_is_listed() -> Result<(), Err
         latch(2);
         rate_limiter(atomix::Rate::per_second(1));
         topic<u8>();
+        journal<u8>(atomix::Retention::new(std::time::Duration::from_secs(1), 64, atomix::WhenFull::Reject));
         bus();
         value<u8>();
         long();

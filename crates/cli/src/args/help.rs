@@ -11,7 +11,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Coordination",
         &["lock", "election", "shards", "group", "semaphore", "rate-limiter", "barrier", "latch", "revoke"],
     ),
-    ("Tasks and messages", &["tasks", "queue", "topic"]),
+    ("Tasks and messages", &["tasks", "queue", "topic", "journal"]),
     ("Resources of any kind", &["list", "holders", "exists", "delete", "export", "import", "resume"]),
     ("Running a server", &["serve", "config"]),
     (

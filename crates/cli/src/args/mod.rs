@@ -8,6 +8,7 @@ mod doctor;
 mod etcd;
 mod global;
 mod help;
+mod journal;
 mod list;
 mod log;
 mod member;
@@ -34,8 +35,9 @@ pub(crate) use self::global::move_after_command;
 pub(crate) use self::output::Output;
 use self::values::{addresses, duration};
 pub(crate) use self::{
-    access::*, coordination::*, data::*, doctor::*, etcd::*, list::*, log::*, member::*, rate_limiter::*,
-    revocation::*, serve::*, session::*, shards::*, tasks::*, transfer::*, txn::*, upgrade::*,
+    access::*, coordination::*, data::*, doctor::*, etcd::*, journal::*, list::*, log::*, member::*,
+    rate_limiter::*, revocation::*, serve::*, session::*, shards::*, tasks::*, transfer::*, txn::*,
+    upgrade::*,
 };
 
 const EXAMPLES: &str = "\
@@ -166,6 +168,9 @@ Exits with 0 only if every check passed.")]
     /// Publishes a message to a topic, or subscribes to the topic
     #[command(subcommand)]
     Topic(Topic),
+    /// Appends to or reads a journal, whose readers can resume and replay
+    #[command(subcommand)]
+    Journal(Journal),
     /// Deletes a resource and its contents
     #[command(after_help = "\
 Examples:

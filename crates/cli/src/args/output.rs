@@ -9,7 +9,7 @@ const WITHOUT_TEXT: &str = "set add, set remove, set contains, value clear, long
     lock run, election run, shards run, shards remove, group join, group remove, semaphore run, semaphore set, barrier wait, \
     latch count-down, latch wait, tasks run, tasks work, tasks schedule, tasks cancel, tasks abort, \
     tasks run-now, tasks revive, tasks discard, tasks pause, tasks resume, tasks forget-schedule, \
-    rate-limiter reset, delete, export";
+    rate-limiter reset, journal create, journal set, journal trim, delete, export";
 
 /// A display order that puts `--output` after the other options in the help.
 const LAST: usize = 100;

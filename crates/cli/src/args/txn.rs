@@ -72,6 +72,9 @@ Operations for "then":
   queue push        value
   queue pop
   topic publish     value
+  journal append    value
+  journal advance   reader, from, to
+  journal trim      through
   tasks submit      value, [delay], [priority], [key], [rerun], [group], [headers]
   tasks cancel      id or key
   tasks done        token (only for a task that was taken through the HTTP API)
@@ -85,7 +88,7 @@ expiration time, and "ttl" only applies to a new one. Sets and multimaps always 
 you pass "renew": true.
 
 A path that has no resource counts as an empty resource. The command creates it temporarily, which
-needs the `write` permission even for a read.
+needs the `write` permission even for a read. A journal must already exist.
 
 Each result is printed as a line that starts with its list and position, such as `read[0]`, followed
 by its fields, separated by tabs. If there are changes, the last line shows their version. With
@@ -99,6 +102,8 @@ Fields of the results:
   other reads, queue pop  value
   long add                value, which is the new total
   topic publish           subscriptions
+  journal append          position
+  journal trim            dropped
   tasks submit            id, added, and in JSON also id_text
   tasks cancel            removed
 

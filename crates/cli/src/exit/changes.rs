@@ -6,8 +6,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::args::{
-    Barrier, Command, Group, Latch, Long, Map, Member, MultiMap, Permit, Queue, RateLimiter, Semaphore,
-    Session, Set, Shards, Tasks, Topic, Upgrade, Value,
+    Barrier, Command, Group, Journal, Latch, Long, Map, Member, MultiMap, Permit, Queue, RateLimiter,
+    Semaphore, Session, Set, Shards, Tasks, Topic, Upgrade, Value,
 };
 
 /// Whether this process's command modifies anything. The flag is global because any write to standard output
@@ -51,6 +51,9 @@ fn changes(command: &Command) -> bool {
             !matches!(shards, Shards::Run(_) | Shards::Status(_) | Shards::Owner { .. })
         }
         Command::Topic(topic) => !matches!(topic, Topic::Follow(_)),
+        Command::Journal(journal) => {
+            !matches!(journal, Journal::Read { .. } | Journal::Follow { .. } | Journal::Status(_))
+        }
         Command::Member(member) => !matches!(member, Member::List(_) | Member::Plan(_)),
         Command::Upgrade(upgrade) => !matches!(upgrade, Upgrade::Status(_)),
         Command::Permit(permit) => !matches!(permit, Permit::List(_)),

@@ -13,8 +13,8 @@ use atomix::host::files::{self, Need};
 use atomix::resource::CallError;
 use atomix::shards::ShardsError;
 use atomix::{
-    BusError, DirectoryProblem, Effect, Error, GroupError, HasEffect, LockError, MapError, MessageError,
-    NotDone, QueueError, RateLimitError, ResourceError, StreamEnd, ValueError, WatchEnd,
+    BusError, DirectoryProblem, Effect, Error, GroupError, HasEffect, JournalError, LockError, MapError,
+    MessageError, NotDone, QueueError, RateLimitError, ResourceError, StreamEnd, ValueError, WatchEnd,
 };
 use atomix_service::ServiceError;
 
@@ -257,6 +257,7 @@ macro_rules! from {
 from!(
     BusError,
     GroupError,
+    JournalError,
     LockError,
     RateLimitError,
     MapError,

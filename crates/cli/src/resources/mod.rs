@@ -7,6 +7,7 @@ mod following;
 pub(crate) mod group;
 pub(crate) mod hints;
 pub(crate) mod holders;
+pub(crate) mod journal;
 mod lines;
 pub(crate) mod list;
 pub(crate) mod management;

@@ -14,7 +14,7 @@ use crate::support::shell::Shell;
 /// The commands that need no right `manage`, or that only read with it. A group stands for all its commands.
 const UNAUDITED: &str = "demo, dev, map, set, multimap, value, long, ids, txn, lock, election, shards, group, \
     semaphore, barrier, latch, tasks, queue, topic, list, holders, exists, serve, config, doctor, status, restore, \
-    rate-limiter, completions, man, \
+    rate-limiter, journal, completions, man, \
     log, etcd, cert, import, session list, session show, member list, member plan, upgrade status, permit list";
 
 /// Each other command, its arguments, and the act, the object and the result of its first line. `OTHER` is the address

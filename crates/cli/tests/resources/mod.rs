@@ -4,6 +4,7 @@ mod collections;
 mod election;
 mod group;
 mod holders;
+mod journal;
 mod lock;
 mod management;
 mod python;

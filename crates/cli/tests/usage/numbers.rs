@@ -20,13 +20,15 @@ const ELEMENTS: &str = r#"{"then":[{"op":"set add","path":"/sets","value":7,"ttl
     {"op":"multimap put","path":"/multimaps","key":7,"value":7}]}"#;
 
 /// Gives each resource a state, and each stream an event with a 7. A path is the noun of its routes.
-const WRITES: [(&str, &str); 18] = [
+const WRITES: [(&str, &str); 20] = [
     ("PUT /v1/maps/entry/maps?key=k&ttl_ms=18446744073709551615", "7"),
     ("PUT /v1/values/value/values?ttl_ms=18446744073709551615", "7"),
     ("POST /v1/transactions", ELEMENTS),
     ("POST /v1/ids/next/ids", ""),
     ("POST /v1/numbers/add/numbers", "7"),
     ("POST /v1/topics/messages/topics", "7"),
+    ("POST /v1/journals/append/journals", "7"),
+    ("PUT /v1/journals/reader/journals?reader=r", ""),
     ("POST /v1/queues/push/queues", "7"),
     ("POST /v1/tasks/submit/tasks?key=k&delay_ms=18446744073709551615", "7"),
     ("POST /v1/tasks/submit/tasks", "7"),
@@ -113,6 +115,7 @@ fn reads(description: &Value) -> Vec<String> {
             "/v1/sets/value" | "/v1/sets/ttl" => "?value=7",
             "/v1/multimaps/entry" | "/v1/multimaps/ttl" => "?key=7&value=7",
             "/v1/rate-limiters/peek" => "?key=k&limit=9007199254740991&period_ms=1",
+            "/v1/journals/reader" => "?reader=r",
             "/v1/tasks/outcome" => "?id={task}",
             "/v1/tasks/list" => "?state=waiting",
             "/v1/cluster/session" => "?id={session}",
@@ -129,6 +132,9 @@ async fn each_read_and_stream_of_a_restored_cluster_is_exact() {
     let (_cluster, shell) = restored(&["--http", address.as_str()]).await;
     shell.out("set add /cluster 7").await;
     shell.out("shards set /shards --shards 4").await;
+    shell
+        .out("journal create /journals --max-age 1h --max-bytes 18446744073709551615 --when-full reject")
+        .await;
     let session = open_session(address, r#"{"ttl_ms":600000}"#).await;
     let reads = reads(&checked(address, "GET /v1/openapi.json", "", "").await);
     let mut streams = Vec::new();

@@ -2,7 +2,7 @@
 """Fetches the pages of a journal, and processes them as a named reader."""
 
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic
 
 from .._codec import Codec, V, decoded
 from .._core.grants import POLL_TIME
@@ -17,8 +17,6 @@ from . import _bridge
 from ._grant import Fenceable, Guard
 from ._handle import is_ok, nothing, read, write
 from ._transaction import Transaction, Within
-
-T = TypeVar("T")
 
 
 def start_query(after: Start | None, ago: Duration | None) -> dict[str, object]:
@@ -88,7 +86,7 @@ class Reader(Fenceable, Generic[V]):
 
     def process(
         self,
-        function: Callable[[Transaction, Page[V]], T],
+        function: Callable[[Transaction, Page[V]], object],
         *,
         limit: int = 1000,
         timeout: Duration | None = None,
@@ -129,7 +127,8 @@ class Reader(Fenceable, Generic[V]):
                     break
                 with Transaction(self._link) as transaction:
                     self.within(transaction).advance(page)
-                    _bridge.result_of(function(transaction, page))
+                    result: object = function(transaction, page)
+                    _bridge.result_of(result)
                 return True
             except (Moved, Unmet, Conflict, Unavailable, Unknown) as error:
                 if isinstance(error, Lost) or now() > give_up:

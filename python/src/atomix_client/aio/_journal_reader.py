@@ -1,7 +1,7 @@
 """Fetches the pages of a journal, and processes them as a named reader."""
 
 from collections.abc import Awaitable, Callable
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic
 
 from .._codec import Codec, V, decoded
 from .._core.grants import POLL_TIME
@@ -16,8 +16,6 @@ from . import _bridge
 from ._grant import Fenceable, Guard
 from ._handle import is_ok, nothing, read, write
 from ._transaction import Transaction, Within
-
-T = TypeVar("T")
 
 
 def start_query(after: Start | None, ago: Duration | None) -> dict[str, object]:
@@ -87,7 +85,7 @@ class Reader(Fenceable, Generic[V]):
 
     async def process(
         self,
-        function: Callable[[Transaction, Page[V]], Awaitable[T]],
+        function: Callable[[Transaction, Page[V]], Awaitable[object]],
         *,
         limit: int = 1000,
         timeout: Duration | None = None,
@@ -128,7 +126,8 @@ class Reader(Fenceable, Generic[V]):
                     break
                 async with Transaction(self._link) as transaction:
                     self.within(transaction).advance(page)
-                    await _bridge.result_of(function(transaction, page))
+                    result: object = function(transaction, page)
+                    await _bridge.result_of(result)
                 return True
             except (Moved, Unmet, Conflict, Unavailable, Unknown) as error:
                 if isinstance(error, Lost) or now() > give_up:

@@ -62,6 +62,7 @@ impl Adapter {
                     Command::Watch => self.watch(&mut scope).await,
                     Command::View => self.view(&mut scope).await,
                     Command::Subscribe => self.subscribe(&mut scope).await,
+                    Command::Follow { after } => self.follow(&after, &mut scope).await,
                     command => self.call(command, &guards).await,
                 };
                 scope.reply(result).await;
@@ -89,6 +90,7 @@ impl Adapter {
             Command::Submit { task } => self.tasks.submit(&task).await?,
             Command::Publish { message } => _ = self.topic.publish(&message).await?,
             Command::Transact => self.transact(guards).await?,
+            Command::Process => self.process(guards).await?,
             Command::Lock => self.hold_lock(guards).await?,
             Command::Work { concurrency } => self.work(concurrency).await?,
             Command::Join { name, shards } => self.join(&name, shards).await?,

@@ -2,6 +2,7 @@
 //! protocol.
 
 mod calls;
+mod journals;
 mod resources;
 mod scope;
 mod streams;

@@ -35,7 +35,7 @@ impl Adapter {
             Command::Schedule => {
                 match self.tasks.schedule("s", Schedule::every(Duration::from_secs(1)), "tick").await? {}
             }
-            other => panic!("{other:?} is only valid in a transaction"),
+            other => self.call_journal(other, guards).await?,
         })
     }
 }

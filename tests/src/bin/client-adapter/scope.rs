@@ -37,6 +37,13 @@ pub(crate) enum Command {
     NextId,
     SetPermits { permits: u32 },
     Schedule,
+    CreateJournal { max_bytes: u64 },
+    Append { value: String },
+    Follow { after: String },
+    ReadPage,
+    Advance { from: String, to: String },
+    Rewind { after: String },
+    Process,
     Return { result: Ending },
 }
 

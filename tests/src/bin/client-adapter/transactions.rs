@@ -5,23 +5,34 @@ use serde_json::{Value, json};
 
 use crate::Adapter;
 use crate::calls::{Guards, with_note};
+use crate::journals::{READER, position};
 use crate::scope::{Command, Ending, Scope};
 
 impl Adapter {
     /// Opens a scope for each run of the transaction's closure.
     pub(crate) async fn transact(&'static self, guards: &Guards) -> Result<(), Error> {
         let closure = |txn: Transaction| async move {
-            require(&txn, guards);
-            let mut scope = Scope::open(&self.runner, json!({"scope": "transaction"})).await;
-            loop {
-                match scope.next().await {
-                    Command::Return { result: Ending::Done } => return Ok(()),
-                    Command::Return { .. } => return Err(Error::Settings("the scenario says so".into())),
-                    command => scope.reply(Ok(self.within(&txn, command, guards).await?)).await,
-                }
-            }
+            self.serve_within(&txn, json!({"scope": "transaction"}), guards).await
         };
         Transaction::try_run(closure).await
+    }
+
+    /// Opens a scope whose commands are part of `txn`.
+    pub(crate) async fn serve_within(
+        &self,
+        txn: &Transaction,
+        greeting: Value,
+        guards: &Guards,
+    ) -> Result<(), Error> {
+        require(txn, guards);
+        let mut scope = Scope::open(&self.runner, greeting).await;
+        loop {
+            match scope.next().await {
+                Command::Return { result: Ending::Done } => return Ok(()),
+                Command::Return { .. } => return Err(Error::Settings("the scenario says so".into())),
+                command => scope.reply(Ok(self.within(txn, command, guards).await?)).await,
+            }
+        }
     }
 
     /// Makes one write in a transaction that requires all of `guards`.
@@ -43,6 +54,14 @@ impl Adapter {
             }
             Command::Submit { task } => _ = self.tasks.within(txn).submit(&task),
             Command::Publish { message } => _ = self.topic.within(txn).publish(&message),
+            Command::Append { value } => _ = self.journal().await?.within(txn).append(&value),
+            Command::Advance { from, to } => {
+                self.journal()
+                    .await?
+                    .existing_reader(READER)
+                    .within(txn)
+                    .advance(position(&from), position(&to));
+            }
             Command::RequireAbsent { key } => _ = self.map.within(txn).require_absent(&key),
             Command::Complete => guards.attempt.as_ref().expect("a handler").within(txn).done(),
             Command::PutOutside { key, value } => _ = self.map.put(&key, &value).await?,

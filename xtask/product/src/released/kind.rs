@@ -17,6 +17,7 @@ pub(super) enum Kind {
     Queue,
     Tasks,
     Topic,
+    Journal,
     SharedLock,
     Semaphore,
     Election,

@@ -288,6 +288,18 @@ limiter_keys() {
     done
 }
 
+# One reader has missed an item, and the other has one left.
+journal() {
+    local journal=/journals$at start first second
+    atomix journal create $journal --max-age $century --max-bytes 1MiB --when-full reject
+    atomix journal reader $journal late; start=$(atomix journal reader $journal billing)
+    first=$(atomix journal append $journal trimmed); second=$(atomix journal append $journal "Ünïcödé")
+    atomix txn '{"then": [{"op": "journal append", "path": "'$journal'", "value": {"cents": 3}},
+        {"op": "journal advance", "path": "'$journal'", "reader": "billing", "from": "'$start'", "to": "'$second'"}]}'
+    atomix journal trim $journal --through $first
+    atomix journal set $journal --max-age $century --max-bytes 2MiB --when-full drop-oldest
+}
+
 # The cluster skipped when it was new, and an import makes it skip again. A replay without that skip would reject the completion.
 skip_numbers() {
     local number=$([ $HALF = early ] && echo 400000000000 || echo 800000000000) queue=/skips$at/tasks
@@ -493,7 +505,7 @@ passing_state() {
 await_gateways
 rules; members; collections; coordination; tasks; imported_tasks; transactions; etcd_store; ended_session
 http_session; http_worker; absent_caller; records
-aborts; run_now_and_pause; limiter_keys; skip_numbers
+aborts; run_now_and_pause; limiter_keys; journal; skip_numbers
 outcomes; last_attempts; odd_tokens; crash_loops recovered_fleet deployed_fix replaced_names added_beside_canary
 compat-fleet write-stored "$OWN_DATA/fleet" $at
 compat-orders write-stored "$OWN_DATA/halls" $at

@@ -7,7 +7,7 @@ is_unlisted() { local listed; listed=$(atomix list "${1%/*}") && ! grep -q "^$1\
 
 # Hides what depends on the moment of reading. Marks each object as one to which a later version may add fields.
 stable() {
-    sed -E 's/"(age_ms|due_in_ms|longest_wait_ms|grace_left_ms|resumes_in_ms|running_ms)":[0-9]+/"\1":"some"/g; s/"(next_tick|TTL)":"[0-9][^"]*"/"\1":"some"/g
+    sed -E 's/"(age_ms|lag_ms|due_in_ms|longest_wait_ms|grace_left_ms|resumes_in_ms|running_ms)":[0-9]+/"\1":"some"/g; s/"(next_tick|TTL)":"[0-9][^"]*"/"\1":"some"/g
         s/"duration_(ms|is_lower_bound)":[a-z0-9]+,//g; s/^\{/at least: {/'
 }
 
@@ -104,6 +104,8 @@ limiter_keys() {
     done
 }
 
+journal() { show journal read /journals$at; show journal status /journals$at --json | stable; }
+
 skipped_numbers() { show map list /skips$at/map --json; show_history /skips$at/tasks; }
 
 odd_tokens() (
@@ -188,7 +190,7 @@ for at in /early /late; do
     await is_unlisted $at/outbox
     show list $at | grep -v "^$at/held/"
     collections; coordination; receipts; queues; http_session; sick_member
-    outcomes; last_attempts; crash_loops; run_now_and_pause; limiter_keys; skipped_numbers
+    outcomes; last_attempts; crash_loops; run_now_and_pause; limiter_keys; journal; skipped_numbers
     check_id $at/ids
 done
 aborts

@@ -102,6 +102,7 @@ impl<'a> Turns<'a> {
                 tokio::try_join!(observer.run("latch wait", &latch), change("latch count-down", &latch))?;
                 Ok(())
             }
+            Kind::Journal => self.append(path, item, &all_items).await,
             Kind::RateLimiter => self.use_up(path, item).await,
             Kind::Barrier => {
                 let barrier = [path, "--parties", "2"];
@@ -118,6 +119,19 @@ impl<'a> Turns<'a> {
             }
             Kind::Etcd => etcd::share(&self.gateways.etcd, turn).await,
         }
+    }
+
+    /// Checks that one client reads what both have appended.
+    async fn append(&self, path: &str, item: &str, all_items: &str) -> Result<()> {
+        let [actor, observer] = self.clients;
+        actor
+            .run("journal create", &[path, "--max-age=1d", "--max-bytes=1MiB", "--when-full=reject"])
+            .await?;
+        actor.run("journal append", &[path, item]).await?;
+        let lines = observer.run("journal read", &[path]).await?;
+        let values = lines.lines().filter_map(|line| line.split('\t').nth(1));
+        ensure!(values.eq(all_items.lines()), "the items are {lines}");
+        Ok(())
     }
 
     /// Checks that both clients take their permits from one bucket.
