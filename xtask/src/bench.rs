@@ -30,12 +30,14 @@ pub(crate) fn run(
             | Benchmark::HttpReaders
             | Benchmark::Tasks
             | Benchmark::RateLimiter
+            | Benchmark::Journal
             | Benchmark::Width
             | Benchmark::Quota
     );
     if !has_options && !arguments.is_empty() {
         return Err(usage(
-            "only peers, embedded, http, http-readers, tasks, rate-limiter, width and quota take arguments",
+            "only peers, embedded, http, http-readers, tasks, rate-limiter, journal, width and quota take \
+             arguments",
         ));
     }
     if baseline.is_some() && benchmark != Benchmark::Peers {

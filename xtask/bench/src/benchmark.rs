@@ -15,6 +15,8 @@ pub(crate) enum Benchmark {
     Tasks,
     /// The rate limiter beside `put`, and beside a limiter in Lua on Redis
     RateLimiter,
+    /// A journal beside `put`, and beside JetStream and Redis Streams
+    Journal,
     /// Latency of every resource through every interface, with and without TLS
     Width,
     /// Pause of writes when the leader dies or freezes

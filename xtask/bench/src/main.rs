@@ -50,6 +50,8 @@ enum Command {
     Tasks(peers::tasks::Options),
     /// The rate limiter beside `put`, and beside a limiter in Lua on Redis
     RateLimiter(peers::rate_limiter::Options),
+    /// A journal beside `put`, and beside JetStream and Redis Streams
+    Journal(peers::journal::Options),
     /// Latency of every resource through every interface, with and without TLS
     #[cfg(feature = "others")]
     Width(peers::width::Options),
@@ -96,6 +98,7 @@ fn run(arguments: Arguments) -> Result<End> {
         Command::HttpReaders(options) => peers::drive(peers::http::readers::run(&options))?,
         Command::Tasks(options) => peers::drive(peers::tasks::run(&options))?,
         Command::RateLimiter(options) => peers::drive(peers::rate_limiter::run(&options))?,
+        Command::Journal(options) => peers::drive(peers::journal::run(&options))?,
         #[cfg(feature = "others")]
         Command::Width(options) => peers::drive(peers::width::run(&options))?,
         Command::Quota(options) => return harness::server::run(standalone::quota::run(&options)),

@@ -42,7 +42,11 @@ impl Redis {
     pub(super) async fn connect(&self) -> Result<Connection> {
         let stream = TcpStream::connect(address(self.port)).await?;
         stream.set_nodelay(true)?;
-        Ok(Connection { stream: BufReader::new(stream), request: Vec::new(), reply: String::new() })
+        Ok(Connection {
+            stream: BufReader::with_capacity(64 << 10, stream),
+            request: Vec::new(),
+            reply: String::new(),
+        })
     }
 }
 
@@ -55,8 +59,8 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Runs a command, and returns its reply as lines without their type markers. The reply must be a number,
-    /// a string without line breaks, or an array of numbers.
+    /// Runs a command, and returns the numbers and strings in its reply, with any arrays flattened. The
+    /// strings must have no line breaks.
     pub(super) async fn call(&mut self, command: &[&str]) -> Result<impl Iterator<Item = &str>> {
         self.request.clear();
         write!(self.request, "*{}\r\n", command.len())?;
@@ -65,17 +69,24 @@ impl Connection {
         }
         self.stream.get_mut().write_all(&self.request).await?;
         self.reply.clear();
-        ensure!(self.stream.read_line(&mut self.reply).await? > 0, "Redis has closed the connection");
-        let further_lines: usize = match self.reply.trim_end().split_at(1) {
-            ("*", items) => items.parse()?,
-            ("$", _) => 1,
-            ("-", error) => return Err(format!("Redis: {error}").into()),
-            _ => 0,
-        };
-        for _ in 0..further_lines {
-            self.stream.read_line(&mut self.reply).await?;
+        let mut unread: usize = 1;
+        while unread > 0 {
+            let start = self.reply.len();
+            ensure!(self.stream.read_line(&mut self.reply).await? > 0, "Redis has closed the connection");
+            unread -= 1;
+            match self.reply[start..].trim_end().split_at(1) {
+                ("*", items) => {
+                    unread += items.parse::<usize>()?;
+                    self.reply.truncate(start);
+                }
+                ("$", _) => {
+                    self.reply.truncate(start);
+                    self.stream.read_line(&mut self.reply).await?;
+                }
+                ("-", error) => return Err(format!("Redis: {error}").into()),
+                _ => {}
+            }
         }
-        let lines = self.reply.lines().skip(further_lines.min(1));
-        Ok(lines.map(|line| line.trim_start_matches([':', '+'])))
+        Ok(self.reply.lines().map(|line| line.trim_start_matches([':', '+'])))
     }
 }

@@ -6,14 +6,16 @@ use std::time::Duration;
 
 use atomix::queue::{Attempt, Failure};
 use atomix::shards::Shard;
-use atomix::{Atomix, DistributedMembershipGroup, QueueSettings, Rate, Transaction};
+use atomix::{
+    Atomix, DistributedMembershipGroup, QueueSettings, Rate, Retention, Start, Transaction, WhenFull,
+};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use harness::task::Result;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::work::{Operation, PLENTY, Work};
+use super::work::{Operation, PLENTY, READER, Work};
 
 /// The number of items that are written at once.
 pub(super) const BATCH: usize = 1_000;
@@ -129,6 +131,15 @@ async fn store(atomix: &Atomix, work: &Work, keys: &[String]) -> Result<()> {
         Operation::RateLimit => {
             let limiter = atomix.rate_limiter(path, rate()).await?;
             try_join_all(keys.iter().map(|key| limiter.try_acquire(key, 1))).await?;
+        }
+        Operation::Append
+        | Operation::AppendToFollower
+        | Operation::ReadJournal
+        | Operation::RewindAndAdvance => {
+            let retention = Retention::new(Duration::from_hours(24), 64 << 20, WhenFull::DropOldest);
+            let journal = atomix.journal::<String>(path, retention).await?;
+            try_join_all(keys.iter().map(|_| journal.append(value))).await?;
+            journal.reader(READER, Start::Beginning).await?;
         }
         Operation::Abort => {
             let tasks = atomix.task_queue::<String>(path, QueueSettings::default()).await?;

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use super::fixture::BURST;
 use super::work::Expected::{self, Number, Success, Times};
 use super::work::Operation::*;
-use super::work::{Latency, PLENTY, Work, unique};
+use super::work::{Latency, PLENTY, READER, Work, unique};
 use crate::peers::http;
 use crate::peers::security::HTTP_CONNECTOR;
 
@@ -32,9 +32,13 @@ impl Gateway {
         let (mut connection, requests) = (self.connect().await?, requests(work));
         let connection = &mut connection;
         match work.operation {
-            Watch | Publish => {
-                let kind = if work.operation == Watch { "maps" } else { "topics" };
-                let mut stream = self.subscribe(&format!("/v1/{kind}/events{path}")).await?;
+            Watch | Publish | AppendToFollower => {
+                let target = match work.operation {
+                    Watch => format!("/v1/maps/events{path}"),
+                    Publish => format!("/v1/topics/events{path}"),
+                    _ => format!("/v1/journals/events{path}?after=now"),
+                };
+                let mut stream = self.subscribe(&target).await?;
                 read_until(&mut stream, "event: ready", "").await?;
                 work.time(async || {
                     Ok(send(connection, &requests).await?
@@ -50,6 +54,8 @@ impl Gateway {
                 .await
             }
             List => work.time(async || Ok(list(connection, path).await? == *count)).await,
+            ReadJournal => work.time(async || Ok(read_journal(connection, path).await? == *count)).await,
+            RewindAndAdvance => work.time(async || rewind_and_advance(connection, path).await).await,
             Complete => work.time(async || complete(connection, work).await).await,
             Lock | ReadLock | Semaphore | Election | Join | Take => in_session(connection, work).await,
             _ if requests.is_empty() => Ok(None),
@@ -100,6 +106,7 @@ fn requests(work: &Work) -> Vec<Request<'_>> {
             vec![("POST", "/v1/transactions".into(), work.transaction(), work.transaction_result())]
         }
         Publish => vec![("POST", at("topics/messages"), json(), Success)],
+        Append | AppendToFollower => vec![("POST", at("journals/append"), json(), Times("position", 1))],
         Members => vec![("GET", at("groups/members"), empty(), Times(value, *count))],
         PushAndPop => {
             vec![("POST", at("queues/push"), json(), Success), ("POST", at("queues/pop"), empty(), the_value)]
@@ -148,6 +155,30 @@ async fn list(connection: &mut Connection, path: &str) -> Result<usize> {
         let Some(page) = page["next"].as_str() else { return Ok(entries) };
         next = format!("&page={page}");
     }
+}
+
+/// Reads all pages of a journal, and returns the number of items.
+async fn read_journal(connection: &mut Connection, path: &str) -> Result<usize> {
+    let (mut items, mut after) = (0, "beginning".to_owned());
+    loop {
+        let page = json(connection, "GET", &format!("/v1/journals/items{path}?limit=4096&after={after}"), "")
+            .await?;
+        items += page["items"].as_array().map_or(0, Vec::len);
+        if page["remaining"] == 0 {
+            return Ok(items);
+        }
+        after = page["end"].as_str().ok_or("the page has no end")?.into();
+    }
+}
+
+/// Moves a named reader to the beginning, and then past the first item.
+async fn rewind_and_advance(connection: &mut Connection, path: &str) -> Result<bool> {
+    let at = |route: &str, query: &str| format!("/v1/journals/{route}{path}?reader={READER}&{query}");
+    connection.call("POST", &at("rewind", "after=beginning"), "").await?;
+    let page = json(connection, "GET", &at("items", "limit=1"), "").await?;
+    let (from, to) = page["after"].as_str().zip(page["end"].as_str()).ok_or("the page has no positions")?;
+    connection.call("POST", &at("advance", &format!("from={from}&to={to}")), "").await?;
+    Ok(from != to)
 }
 
 /// Submits a task, and returns whether its outcome is a success.

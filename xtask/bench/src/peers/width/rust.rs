@@ -1,14 +1,14 @@
 //! The operations through the Rust client.
 
 use atomix::queue::{Outcome, TaskOptions};
-use atomix::{Atomix, MapChange, QueueSettings, SyncItem, Transaction};
+use atomix::{Atomix, DistributedJournal, MapChange, QueueSettings, Start, SyncItem, Transaction};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use harness::task::Result;
 
 use super::fixture::rate;
 use super::work::Operation::*;
-use super::work::{Latency, PLENTY, Work};
+use super::work::{Latency, PLENTY, READER, Work};
 
 pub(super) async fn measure(atomix: &Atomix, work: &Work) -> Result<Latency> {
     match work.operation {
@@ -19,6 +19,7 @@ pub(super) async fn measure(atomix: &Atomix, work: &Work) -> Result<Latency> {
             Box::pin(coordination(atomix, work)).await
         }
         Publish | BusRequest | Join | Members | PushAndPop => Box::pin(messaging(atomix, work)).await,
+        Append | AppendToFollower | ReadJournal | RewindAndAdvance => Box::pin(journal(atomix, work)).await,
         Submit | Abort | Take | Complete => Box::pin(tasks(atomix, work)).await,
     }
 }
@@ -219,6 +220,34 @@ async fn messaging(atomix: &Atomix, work: &Work) -> Result<Latency> {
             .await
         }
     }
+}
+
+async fn journal(atomix: &Atomix, work: &Work) -> Result<Latency> {
+    let Work { path, value, count, .. } = work;
+    let journal: DistributedJournal<String> = atomix.get(path).await?;
+    let (reader, mut follower) =
+        (journal.existing_reader(READER).with_limit(1), journal.follow(Start::Now).await?);
+    let mut last = follower.position();
+    work.time(async || match work.operation {
+        Append => Ok(rises(&mut last, journal.append(value).await?)),
+        AppendToFollower => Ok(journal.append(value).await? == follower.next().await?.position),
+        ReadJournal => {
+            let (mut start, mut items) = (Start::Beginning, 0);
+            loop {
+                let page = journal.read(start, usize::MAX).await?;
+                (start, items) = (page.end().into(), items + page.items.len());
+                if page.remaining == 0 {
+                    return Ok(items == *count);
+                }
+            }
+        }
+        _ => {
+            reader.rewind(Start::Beginning).await?;
+            let page = reader.read().await?;
+            Ok(reader.advance(page.after, page.end()).await.map(|()| page.items.len() == 1)?)
+        }
+    })
+    .await
 }
 
 async fn tasks(atomix: &Atomix, work: &Work) -> Result<Latency> {

@@ -10,7 +10,7 @@ use tokio::process::{Child, ChildStdout, Command};
 use super::fixture::BURST;
 use super::work::Expected::{self, Number, Success, Times};
 use super::work::Operation::*;
-use super::work::{Latency, PLENTY, Work};
+use super::work::{Latency, PLENTY, READER, Work};
 use crate::peers::tasks::output;
 
 pub(super) struct Shell {
@@ -38,8 +38,12 @@ impl Shell {
         let Work { path, value, count, .. } = work;
         let commands = commands(work);
         match work.operation {
-            Watch | Publish => {
-                let command = if work.operation == Watch { "map watch" } else { "topic follow" };
+            Watch | Publish | AppendToFollower => {
+                let command = match work.operation {
+                    Watch => "map watch",
+                    Publish => "topic follow",
+                    _ => "journal follow --after now",
+                };
                 let mut follower = self.follow(&format!("{command} {path}")).await?;
                 work.time(async || Ok(self.run(&commands).await? && follower.line().await?.contains(value)))
                     .await
@@ -57,6 +61,7 @@ impl Shell {
                 })
                 .await
             }
+            RewindAndAdvance => work.time(async || self.rewind_and_advance(path).await).await,
             WriteKeys | ReadKeys | AddToCounters => {
                 std::fs::write(self.folder.join("transaction.json"), work.transaction())?;
                 let commands = [("txn --json --file transaction.json".into(), work.transaction_result())];
@@ -81,6 +86,15 @@ impl Shell {
             }
         }
         Ok(true)
+    }
+
+    /// Moves a named reader to the beginning, and then past the first item.
+    async fn rewind_and_advance(&self, path: &str) -> Result<bool> {
+        let journal = async |words: String| output(&mut self.command(&format!("journal {words}"))).await;
+        let from = journal(format!("rewind {path} {READER} --after beginning")).await?;
+        let item = journal(format!("read {path} --after {from} --limit 1")).await?;
+        let (to, _) = item.split_once('\t').ok_or("the journal has no item")?;
+        journal(format!("advance {path} {READER} --from {from} --to {to}")).await.map(|_| true)
     }
 
     /// Starts a command, and waits for the line on standard error which says that it has subscribed.
@@ -123,6 +137,8 @@ fn commands(work: &Work) -> Vec<(String, Expected<'_>)> {
         Barrier => one(format!("barrier wait {path} --parties 1"), Success),
         RateLimit => one(format!("rate-limiter acquire {path} {key} --rate 1/1m --burst {BURST}"), Number),
         Publish => one(format!("topic publish {path} {value}"), Success),
+        Append | AppendToFollower => one(format!("journal append {path} {value}"), Number),
+        ReadJournal => one(format!("journal read {path}"), all_values),
         Join => one(format!("group join {path} -- echo ran"), ran),
         Members => one(format!("group list {path}"), all_values),
         PushAndPop => two(format!("queue push {path} {value}"), format!("queue pop {path}"), the_value),

@@ -17,6 +17,8 @@ pub(super) const FOLDER: &str = "/width";
 /// The size of a value, unless the row varies it.
 const VALUE_BYTES: usize = 100;
 const LEAST_CALLS: usize = 3;
+/// The name of a journal's reader.
+pub(super) const READER: &str = "reader";
 /// The permits of the semaphore, and the count of the latch. They never run out.
 pub(super) const PLENTY: u32 = 1_000_000_000;
 
@@ -48,6 +50,10 @@ pub(super) enum Operation {
     ReadKeys,
     AddToCounters,
     Publish,
+    Append,
+    AppendToFollower,
+    ReadJournal,
+    RewindAndAdvance,
     BusRequest,
     Join,
     Members,
@@ -124,6 +130,11 @@ pub(super) const ROWS: &[(&str, Operation, Size)] = &[
     ("transaction, reads", Operation::ReadKeys, KEYS),
     ("transaction, counters", Operation::AddToCounters, Size::Handled("counters", [2, 1_000])),
     ("topic publish to subscriber", Operation::Publish, Size::Bytes),
+    ("journal append", Operation::Append, Size::Bytes),
+    ("journal append", Operation::Append, STORED),
+    ("journal append to follower", Operation::AppendToFollower, Size::Bytes),
+    ("journal read", Operation::ReadJournal, Size::Handled("items", [10, 10_000])),
+    ("journal rewind + read + advance", Operation::RewindAndAdvance, STORED),
     ("bus request", Operation::BusRequest, Size::Bytes),
     ("group join + leave", Operation::Join, Size::Stored("members", [3, 300])),
     ("group list", Operation::Members, Size::Handled("members", [3, 300])),
