@@ -227,8 +227,9 @@ fn count_while_leaders_are_killed(settings: &str, situation: sim::Situation) -> 
     let mut count = 0;
     for seed in test_sizes::seeds(0..6) {
         let head = format!("profile: Full, seed: {seed}, events: 1000, until: 5000000, rates: {{}}");
-        let plan: Plan =
-            format!("({head}, settings: {{{common}, {settings}}}, faults: [{faults}])").parse().unwrap();
+        let plan: Plan = format!("({head}, settings: {{{common}, {settings}}}, faults: [{faults}])")
+            .parse()
+            .expect("the plan is valid");
         let report = sim::run_plan(&plan, Verbosity::Silent);
         if let Some(violation) = report.violation {
             panic!("{violation}\n{plan}");

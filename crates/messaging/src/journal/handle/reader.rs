@@ -200,7 +200,8 @@ impl<T> Reader<T> {
         match (status, &error) {
             (Ok((_, Ok(status))), _) if status.position != from => return Ok(Some(status.position)),
             (Ok(_), TransactionError::Failed(_, cause) | TransactionError::Resource(cause))
-                if self.journal.handle.wait_to_retry(cause.clone(), backoff).await.is_ok() =>
+                // A handle that is bound to an ended session fails permanently.
+                if cause.is_transient() && self.journal.handle.wait_to_retry(cause.clone(), backoff).await.is_ok() =>
             {
                 return Ok(None);
             }

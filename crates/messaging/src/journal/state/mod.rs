@@ -204,7 +204,7 @@ impl Journal {
         if self.subscriptions.is_empty() {
             return;
         }
-        self.wakeups = (self.wakeups + 1) % WAKEUPS;
+        self.wakeups = self.wakeups.wrapping_add(1) % WAKEUPS;
         let is_last = self.wakeups == 0;
         self.subscriptions.tell(cx, [()], &Wakeup { is_last });
         if is_last {

@@ -173,7 +173,7 @@ impl Apply<RemoveReader> for Journal {
     fn apply(&mut self, cx: &mut CommandContext<'_>, RemoveReader { name }: RemoveReader) -> bool {
         let existed = self.readers.remove(&name).is_some();
         if existed {
-            self.name_bytes -= name.len();
+            self.name_bytes = self.name_bytes.saturating_sub(name.len());
             self.wake(cx);
         }
         existed

@@ -173,6 +173,34 @@ fn only_one_of_two_overlapping_instances_processes_a_page() {
 }
 
 #[test]
+fn processing_continues_in_the_next_session_unless_a_handle_is_bound_to_the_last_one() {
+    let loopback = loopback();
+    let client = loopback.recovering();
+    let journal = open(&(client.clone() as Arc<dyn Session>));
+    let bound: Numbers = journal.handle.pinned().wrap();
+    let reader = ready(journal.reader("r", Start::Now)).unwrap();
+    let last = ready(journal.append(&1)).unwrap();
+    let (first, attempts) = (client.id(), std::cell::Cell::new(0));
+    let processing = started(reader.process(async |txn, _| {
+        attempts.set(attempts.get() + 1);
+        journal.within(&txn).append(&2);
+        if client.id() == first {
+            loopback.expire(first);
+        }
+        Ok(())
+    }));
+    loopback.recover(&client);
+    assert_eq!((ready(processing), attempts.get()), (Ok(last), 2));
+    assert_eq!(values(&ready(reader.read()).unwrap()), [2]);
+
+    let processing = reader.process(async |txn, _| {
+        bound.within(&txn).append(&3);
+        Ok(())
+    });
+    assert!(ready(processing).unwrap_err().is_not_done());
+}
+
+#[test]
 fn a_rejected_write_undoes_its_transaction_and_leaves_the_reader_in_place() {
     let session = loopback().session();
     let journal = open(&session);
@@ -313,8 +341,10 @@ fn a_released_snapshot_never_changes() {
     let journal = Journal::restore(1, &Bytes::from_static(stored)).unwrap();
     assert_eq!(postcard::to_allocvec(&journal).unwrap(), stored);
 
-    let read_at =
-        |at: u64, buffer: &mut [u8]| Ok(buffer.copy_from_slice(&stored[at as usize..][..buffer.len()]));
+    let read_at = |at: u64, buffer: &mut [u8]| {
+        buffer.copy_from_slice(&stored[at as usize..][..buffer.len()]);
+        Ok(())
+    };
     let state = atomix_resource::Stored::new(read_at, 0..stored.len() as u64);
     let exported = stored_journal(state, atomix_resource::ClusterTime(10)).unwrap();
     assert_eq!(exported.retention, Retention::new(Duration::from_millis(9), 127, WhenFull::Reject));

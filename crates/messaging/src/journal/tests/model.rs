@@ -157,6 +157,8 @@ impl Test {
     /// Items must expire neither early nor more than a second late.
     fn pass_time(&mut self, step: &Step) {
         self.loopback.advance(Duration::from_millis(step.pick(&[1, 499, 500, 1_000, 2_500])));
+        // Queries see the time of the last entry.
+        self.client.run(RemoveReader { name: String::new() });
         let model = &mut self.model;
         model.now = self.loopback.applied().1.0 as i64;
         let dropped = model.items.len() - self.client.ask(Inspect {}).items as usize;

@@ -147,7 +147,7 @@ impl Registry {
                 let Ok(Ok(mut machine)) = guarded(|| (kind.create)(&open.configuration)) else {
                     return OpenReply::BadConfiguration;
                 };
-                machine::unshared(&mut machine).created(cx.index());
+                unshared(&mut machine).created(cx.index());
                 let id = ResourceId(cx.index().0);
                 if has_digests(cx, kind.name) {
                     self.state.digester.begin(cx.index(), id, &*machine);
