@@ -125,6 +125,8 @@ async fn a_stream_resumes_at_another_gateway_and_ends_rather_than_skip() {
     // Nothing reads the response now, so the gateway must not fetch these items.
     let missed = append(http, "x".repeat(600_000)).await;
     append(http, "x".repeat(600_000)).await;
+    append(http, "newest").await;
+    assert_eq!(self::values(http, "latest/j").await, json!(["newest"]));
     let end = events.expect("end").await;
     assert_eq!([&end["reason"], &end["position"]], ["dropped", &missed]);
     assert_eq!((events.try_next().await, json!(events.last_id)), (None, item["position"].clone()));

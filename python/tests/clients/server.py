@@ -1,6 +1,5 @@
 """The server that the scenarios run against, and the scenario's own access to it."""
 
-import json
 import subprocess
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -37,13 +36,6 @@ class Server:
     def publish(self, topic: str, message: str) -> int:
         """Publishes a message, and returns how many subscriptions the cluster sent it to."""
         return int(cli(f"topic publish {topic} {message} --timeout 1m --cluster {self.address}"))
-
-    def has_native_sessions(self) -> bool:
-        """Returns whether any client other than the gateway has a session."""
-        sessions = json.loads(
-            cli(f"session list --json --label runner --timeout 1m --cluster {self.address}")
-        )
-        return any(it["label"] not in ("runner", "HTTP gateway") for it in sessions)
 
     def _start(self) -> subprocess.Popen[str]:
         line = f"serve --data-dir data --listen {self.address} --http {self._http}"

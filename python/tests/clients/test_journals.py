@@ -88,12 +88,14 @@ def test_a_late_append_is_rejected(
 
 
 def test_followers_continue_after_a_broken_connection_and_a_lost_session(
-    launch: Launch, network: Network, server: Server, journal: Journal[str]
+    launch: Launch, network: Network, server: Server, observer: Observer, journal: Journal[str]
 ) -> None:
     first = journal.append("first")
     journal.append("second")
     driver = launch(session_timeout=SHORT)
     followers = {0: following(driver, "beginning"), 1: following(driver, first), 2: following(driver, "now")}
+    # This subscription ends with the session, which shows the scenario when that has happened.
+    assert driver.start("subscribe").result() == ["subscribed"]
     with network.losing_responses(MARKER) as loss:
         journal.append(MARKER)
         loss.wait()
@@ -101,7 +103,7 @@ def test_followers_continue_after_a_broken_connection_and_a_lost_session(
         # An HTTP client's reads belong to a session of the gateway, so that must be lost too.
         server.restart()
         journal.append("during")
-        until(lambda: not server.has_native_sessions())
+        until(lambda: server.publish(observer.topic.path, "missed") == 0)
     journal.append("after")
     for skipped, follower in followers.items():
         expected = stored(journal)[skipped:]

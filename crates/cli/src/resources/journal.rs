@@ -2,7 +2,7 @@
 
 use atomix::messaging::journal::{Follower, Item, Position, Start, Status, WhenFull};
 use atomix::resource::encoding::Any;
-use atomix::{Atomix, DistributedJournal, Retention};
+use atomix::{Atomix, DistributedJournal, Error, ResourceError, Retention};
 use atomix_http::json::journals::{JournalItem, JournalStatus};
 use serde_json::json;
 
@@ -19,12 +19,7 @@ type AnyJournal = DistributedJournal<Any>;
 /// Runs `atomix journal`.
 pub(crate) async fn run(args: Journal) -> Result {
     match args {
-        Journal::Create(args) => {
-            let (retention, at) = (retention_of(&args)?, &args.at);
-            let create =
-                async |atomix: &Atomix| Ok(atomix.journal::<Any>(&at.path, retention).await.map(drop)?);
-            session::with(&at.cluster, create).await
-        }
+        Journal::Create(args) => create(&args).await,
         Journal::Set(args) => {
             let retention = retention_of(&args)?;
             with(&args.at, async |journal| Ok(journal.set_retention(retention).await?)).await
@@ -83,6 +78,18 @@ async fn with<T>(at: &At, command: impl AsyncFnOnce(AnyJournal) -> Result<T>) ->
     let found = at.find(async |journal| command(journal).await.map(Some)).await?;
     found
         .ok_or_else(|| failure!("there is no journal at {}: create it with `atomix journal create`", at.path))
+}
+
+async fn create(args: &RetentionAt) -> Result {
+    let (retention, At { path, cluster }) = (retention_of(args)?, &args.at);
+    let create = async |atomix: &Atomix| match atomix.journal::<Any>(path, retention).await {
+        // The general advice is to delete the resource.
+        Err(error @ Error::Resource(ResourceError::OtherConfiguration { .. })) => {
+            Err(failure!("{error}; to change its retention, use `atomix journal set`"))
+        }
+        created => Ok(created.map(drop)?),
+    };
+    session::with(cluster, create).await
 }
 
 fn retention_of(args: &RetentionAt) -> Result<Retention> {

@@ -10,6 +10,8 @@ async fn a_script_reads_long_journals_and_sees_each_readers_lag() {
     shell.run("journal append /j early").await.check(1, &["atomix journal create"]);
     shell.run("journal create /j --max-age 0s --max-bytes 1MiB --when-full reject").await.check(2, &["age"]);
     shell.out("journal create /j --max-age 1d --max-bytes 1MiB --when-full reject").await;
+    let other = "journal create /j --max-age 2d --max-bytes 1MiB --when-full reject";
+    shell.run(other).await.check(1, &["atomix journal set"]);
     let start = shell.out("journal reader /j billing").await;
     // These need more than one page.
     let append = json!({"op": "journal append", "path": "/j", "value": "x".repeat(100_000)});

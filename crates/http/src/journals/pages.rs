@@ -132,7 +132,7 @@ async fn read_journal(caller: Caller, At(path): At, Params(read): Params<Read>) 
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Latest {
-    /// Maximum number of items, 100 by default. A page also ends at about 256 KiB.
+    /// Maximum number of items, 100 by default. You get fewer if they would exceed about 256 KiB.
     #[param(minimum = 1, maximum = 4_096)]
     limit: Option<usize>,
 }
@@ -147,7 +147,16 @@ async fn get_latest_journal_items(
     At(path): At,
     Params(latest): Params<Latest>,
 ) -> Result<Json<JournalPage>> {
-    let limit = checked_limit(latest.limit.unwrap_or(100))?;
-    let read = |journal: Journal| async move { Ok(journal.read(Start::Last(limit as u64), limit).await?) };
+    let mut limit = checked_limit(latest.limit.unwrap_or(100))?;
+    let read = move |journal: Journal| async move {
+        loop {
+            let page = journal.read(Start::Last(limit as u64), limit).await?;
+            if page.remaining == 0 || limit == 1 {
+                return Ok(page);
+            }
+            // The page ended early, without the newest items.
+            limit = page.items.len().clamp(1, limit / 2);
+        }
+    };
     Ok(Json(with_journal(&caller, &path, read).await?.into()))
 }
