@@ -25,7 +25,7 @@ use crate::measure::text::{self, cell, integer};
 use crate::measure::workers::OPERATION_TIMEOUT;
 use crate::peers::client;
 use crate::peers::cluster::Cluster;
-use crate::peers::load::{ClosedLoop, KEYS, VALUE_BYTES, key};
+use crate::peers::load::{ClosedLoop, KEYS, VALUE_BYTES, age, and_close, key};
 use crate::peers::machine;
 use crate::peers::nats::Nats;
 use crate::peers::outage::ready;
@@ -57,6 +57,9 @@ pub(crate) struct Options {
     /// Thousands of small items with which to measure memory
     #[arg(long, default_value_t = 2_000, value_parser = clap::value_parser!(u16).range(1..))]
     thousands: u16,
+    /// Writes with which Atomix warms up its log
+    #[arg(long, default_value_t = 700_000, value_name = "WRITES")]
+    warm_writes: u64,
     /// Server binary [default: beside this program]
     #[arg(long, value_name = "PATH")]
     atomix: Option<PathBuf>,
@@ -90,7 +93,9 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     let item_bytes = Box::pin(memory_per_item(&system, options)).await?;
 
     let mut cluster = Cluster::start(&system, 3, &options.data)?;
-    ready::<client::atomix::Atomix>(&mut cluster).await?;
+    let leader = ready::<client::atomix::Atomix>(&mut cluster).await?;
+    // Otherwise, the first load would pay for creating the log's files.
+    and_close(age::<client::atomix::Atomix>(&cluster.addresses()[leader], options.warm_writes)).await?;
     let nats = Nats::start(&options.nats, &options.data).await?;
     let redis = Redis::start(&options.redis, &options.data).await?;
     let [mut journal, mut stalled, mut jetstream, mut redis_stream] = <[Rounds; 4]>::default();
