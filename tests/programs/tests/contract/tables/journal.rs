@@ -2,12 +2,20 @@
 
 use std::time::Duration;
 
-use atomix::{DistributedJournal, Retention, Start, Transaction, WhenFull};
+use atomix::{DistributedJournal, Error, JournalError, Retention, Start, Transaction, WhenFull};
 
 use crate::contract::frame::{Item, Table, TableOf, burst, user_code};
 
 pub(super) fn retention() -> Retention {
     Retention::new(Duration::from_secs(1 << 30), 16 << 20, WhenFull::DropOldest)
+}
+
+/// Accepts that a concurrent call of the same row has already advanced the reader.
+fn or_overtaken<T>(result: Result<T, impl Into<Error>>) -> Result<(), Error> {
+    match result.map_err(Into::into) {
+        Err(error) if !matches!(error.downcast_ref(), Some(JournalError::Moved { .. })) => Err(error),
+        _ => Ok(()),
+    }
 }
 
 /// Each row starts with one item, and with the reader `r` before it.
@@ -26,7 +34,7 @@ pub(super) fn journal() -> Table {
             // The table's reset trims items that a follower may not have read.
             loop {
                 match journal.next_page(Start::Now, 1).await {
-                    Ok(_) | Err(atomix::JournalError::Dropped { .. }) => {}
+                    Ok(_) | Err(JournalError::Dropped { .. }) => {}
                     Err(error) => return Err(error.into()),
                 }
             }
@@ -58,7 +66,7 @@ pub(super) fn journal() -> Table {
             calls read: journal.existing_reader("r").read().await?;
             calls next_page: journal.existing_reader("r").next_page().await?;
             calls process: journal.existing_reader("r").process(async |_, _| { user_code("the handler"); Ok(()) }).await?;
-            writes advance: { let status = journal.status().await?; journal.existing_reader("r").advance(status.oldest, status.newest).await? };
+            writes advance: { let status = journal.status().await?; or_overtaken(journal.existing_reader("r").advance(status.oldest, status.newest).await)? };
             writes rewind: journal.existing_reader("r").rewind(Start::Now).await?;
             calls status: journal.existing_reader("r").status().await?;
             writes remove: journal.existing_reader("r").remove().await?;
@@ -68,7 +76,7 @@ pub(super) fn journal() -> Table {
             writes trim: { let (txn, status) = (Transaction::new(), journal.status().await?); journal.within(&txn).trim(status.newest); txn.commit().await? };
         }
         ReaderWithin {
-            writes advance: { let (txn, status) = (Transaction::new(), journal.status().await?); journal.existing_reader("r").within(&txn).advance(status.oldest, status.newest); txn.commit().await? };
+            writes advance: { let (txn, status) = (Transaction::new(), journal.status().await?); journal.existing_reader("r").within(&txn).advance(status.oldest, status.newest); or_overtaken(txn.commit().await)? };
             writes rewind: { let txn = Transaction::new(); journal.existing_reader("r").within(&txn).rewind(Start::Now); txn.commit().await? };
         }
     })

@@ -126,6 +126,7 @@ impl User {
         let subject = self.random.pick(&[EVENTS, EXPIRING, DROPPING]).unwrap_or(EVENTS);
         let journal = self.open_journal(subject).await?;
         for _ in 0..ROUNDS {
+            self.check_retention(subject, &journal).await?;
             let (restores, start, highest) = {
                 let results = &mut *self.results.lock();
                 (results.restores, results.now, results.appends.of(subject).keys().next_back().copied())
@@ -154,11 +155,11 @@ impl User {
             })?;
             self.think().await?;
         }
-        self.manage_journal(subject, &journal).await
+        if subject == DROPPING { self.manage_journal(&journal).await } else { Ok(()) }
     }
 
-    /// Checks the retention, and uses the remaining operations.
-    async fn manage_journal(&mut self, subject: Subject, journal: &DistributedJournal<i64>) -> Pass {
+    /// Checks that a journal keeps to its size, and that it hasn't dropped an item too early.
+    async fn check_retention(&self, subject: Subject, journal: &DistributedJournal<i64>) -> Pass {
         let restores = self.restores();
         let status = journal.status().await?;
         let Subject { path, max_age, max_bytes, .. } = subject;
@@ -168,24 +169,28 @@ impl User {
             "{path} has {} bytes",
             status.bytes
         )?;
-        if subject != DROPPING {
-            return self.check_appends(restores, |appends, now| {
-                let last_dropped = appends.of(subject).range(..=status.oldest).next_back();
-                let age = last_dropped.map_or(max_age, |(_, (_, start))| now - start);
-                check!(
-                    Invariant::ResourceGuarantees,
-                    age as f64 * (1.0 + DRIFT) + (MILLISECOND + 1) as f64 >= max_age as f64,
-                    "{path} dropped an item after {age} µs"
-                )
-            });
-        }
+        self.check_appends(restores, |appends, now| {
+            let last_dropped = appends.of(subject).range(..=status.oldest).next_back();
+            let age = last_dropped.map_or(max_age, |(_, (_, start))| now - start);
+            // One microsecond allows for the rounding of simulated clocks.
+            let counted = age as f64 * (1.0 + DRIFT) + (MILLISECOND + 1) as f64;
+            check!(
+                Invariant::ResourceGuarantees,
+                subject == DROPPING || counted >= max_age as f64,
+                "{path} dropped an item after {age} µs"
+            )
+        })
+    }
+
+    /// Uses the remaining operations.
+    async fn manage_journal(&mut self, journal: &DistributedJournal<i64>) -> Pass {
         journal.trim(journal.read(Start::Last(3), 1).await?.after).await?;
-        journal.set_retention(subject.retention()).await?;
+        journal.set_retention(DROPPING.retention()).await?;
         let reader = journal.reader("temporary", Start::Now).await?;
         reader.rewind(Start::Beginning).await?;
         reader.remove().await?;
-        self.import_from_the_future(status.newest).await?;
-        self.delete(path).await
+        self.import_from_the_future(journal.status().await?.newest).await?;
+        self.delete(DROPPING.path).await
     }
 
     /// A journal must reject imported positions that the cluster hasn't reached.
