@@ -2,7 +2,6 @@
 
 use atomix::Cluster;
 use atomix_http::Limits;
-use futures_util::StreamExt;
 use serde_json::{Value, json};
 
 use crate::support::{Http, World, sleep_ms, timed};
@@ -133,16 +132,29 @@ async fn a_stream_resumes_at_another_gateway_and_ends_rather_than_skip() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stream_can_start_at_the_beginning_of_a_journal_that_keeps_dropping_items() {
+    let World { http, cluster: _cluster, .. } = start(100, "drop-oldest", |_| ()).await;
+    for value in 0..3 {
+        append(&http, value).await;
+    }
+    let mut events = http.events(EVENTS).await;
+    append(&http, 3).await;
+    assert_eq!(values(&http, "items/j").await, json!([1, 2, 3]));
+    events.expect("ready").await;
+    for value in 0..4 {
+        assert_eq!(events.expect("item").await["value"], value);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn stalled_streams_keep_large_items_only_within_the_budget() {
     let World { http, cluster: _cluster, .. } =
         start(1 << 20, "reject", |limits| limits.event_bytes = 1_000).await;
-    append(&http, "x".repeat(100_000)).await;
-    let mut stalled = http.begin("GET", EVENTS, "".into()).await.into_body().into_data_stream();
-    for _ in 0..2 {
-        stalled.next().await.unwrap().unwrap();
-    }
     let mut events = http.events(EVENTS).await;
     events.expect("ready").await;
+    append(&http, "x".repeat(100_000)).await;
+    let stalled = http.events(EVENTS).await;
+    assert_eq!(http.get(EVENTS).await.problem(), (429, "limit"));
     assert_eq!(events.expect("end").await["code"], "limit");
     drop(stalled);
     let mut events = http.with("last-event-id", &events.last_id).events(EVENTS).await;

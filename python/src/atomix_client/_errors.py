@@ -77,7 +77,7 @@ class Dropped(NotDone):
     """Raised when a journal has dropped the next item that you would read, instead of skipping it."""
 
     oldest = 0
-    """The position after which you can read all items that the journal still has."""
+    """The position after which you could read all remaining items. A full, busy journal soon drops more."""
 
 
 class UnknownPosition(NotDone):
@@ -158,6 +158,8 @@ class Undecodable(AtomixError):
 
     original: Exception | None = None
     """The exception that your codec, your class or a parser raised, if any. It may quote the stored value."""
+    position: int | None = None
+    """If the value is an item of a journal, its position."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         # Leave out `original`, because task frameworks store pickled exceptions.

@@ -50,7 +50,7 @@ async def test_errors_say_where_to_continue(atomix: Client, path: str) -> None:
     assert [await reader.remove(), await reader.remove()] == [True, False]
 
 
-async def test_a_follower_stops_before_an_item_of_another_type(atomix: Client, path: str) -> None:
+async def test_an_item_of_another_type_is_reported_and_can_be_skipped(atomix: Client, path: str) -> None:
     usage = await usage_at(atomix, path)
     follower = await usage.follow("now")
     with pytest.raises(TimeoutError):
@@ -61,7 +61,13 @@ async def test_a_follower_stops_before_an_item_of_another_type(atomix: Client, p
         break
     with pytest.raises(Undecodable, match=f"position {bad}") as error:
         await follower.next()
-    assert "secret" not in str(error.value)
+    assert "secret" not in str(error.value) and error.value.position == bad
+    last = await usage.append(Usage(2))
+    assert (await follower.next()).position == last
+    page = await usage.read()
+    assert (page.end, page.remaining) == (good, 2)
+    with pytest.raises(Undecodable):
+        await usage.read(good)
 
 
 async def test_processing_bills_once_and_can_be_replayed(far: Client, faults: Faults, path: str) -> None:
@@ -84,3 +90,24 @@ async def test_processing_bills_once_and_can_be_replayed(far: Client, faults: Fa
             pass
         assert await total.get() == expected
         await reader.rewind(ago=DAY)
+
+
+async def test_processing_fails_unless_another_instance_got_the_page(
+    atomix: Client, far: Client, path: str
+) -> None:
+    usage = await usage_at(atomix, path)
+    await usage.append(Usage(1))
+    reader, other = await usage.reader("billing"), await usage.reader("other")
+    stale = await other.read()
+    await other.advance(stale)
+
+    async def advance_other(txn: Transaction, _: Page[Usage]) -> None:
+        other.within(txn).advance(stale)
+
+    async def lose_race(_: Transaction, page: Page[Usage]) -> None:
+        await (await far.journal(path, Usage).reader("billing")).advance(page)
+        raise ValueError("the rival's invoice already exists")
+
+    with pytest.raises(Moved):
+        await reader.process(advance_other)
+    assert await reader.process(lose_race)

@@ -53,10 +53,11 @@ where
 {
     let budget = caller.shared.events.clone();
     let place = budget.admit_reader()?;
-    let (Batch { text, last_id }, source) = open.await?;
-    let unsent = format!("{RETRY}{text}").into();
-    let reader =
-        Reader { source: Some(source.boxed()), unsent, last_id, budget, charge: None, _place: place };
+    let (mut first, source) = open.await?;
+    first.text.insert_str(0, RETRY);
+    let (source, unsent, last_id) = (Some(source.boxed()), Bytes::new(), String::new());
+    let mut reader = Reader { source, unsent, last_id, budget, charge: None, _place: place };
+    reader.unsent = reader.accept(first)?;
     let style = Style::current();
     let chunks = unfold(reader, move |mut reader| {
         style.scope(async move { Some((Ok::<_, Infallible>(reader.next().await?), reader)) })

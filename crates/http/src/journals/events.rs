@@ -25,6 +25,9 @@ pub(super) fn routes() -> Routes {
     Routes::new().routes(routes!(follow_journal))
 }
 
+/// How many items a stream reads before it knows their size. That many small items fill a batch.
+const FIRST_LIMIT: usize = 256;
+
 start_params!(Follow {});
 
 #[derive(IntoParams)]
@@ -57,12 +60,12 @@ async fn follow_journal(
     let resumed = resume.last().map(|id| id.parse().map(Start::After).map_err(not_ours)).transpose()?;
     let start = resumed.unwrap_or(follow.start()?);
     let open = async {
-        let mut cursor = Cursor { caller: caller.clone(), path, start, limit: 1 };
-        let position = cursor.read().await?.after;
-        cursor.start = Start::After(position);
-        let mut ready = Batch::default();
-        ready.push(&Event::new("ready", &json!({}))?, position);
-        Ok((ready, try_unfold(cursor, async |mut cursor| Ok(Some((cursor.next().await?, cursor))))))
+        let mut cursor = Cursor { caller: caller.clone(), path, start, limit: FIRST_LIMIT };
+        let (page, mut first) = (cursor.read().await?, Batch::default());
+        first.push(&Event::new("ready", &json!({}))?, page.after);
+        // Send these items too. A full journal may drop its oldest one before a second read.
+        let first = cursor.fill(first, page)?;
+        Ok((first, try_unfold(cursor, async |mut cursor| Ok(Some((cursor.next().await?, cursor))))))
     };
     pulled_stream(&caller, Box::pin(open)).await
 }
@@ -93,7 +96,13 @@ impl Cursor {
             // move to a server that reaches the cluster.
             None => self.read().await?,
         };
-        let (mut batch, mut count) = (Batch::default(), 0);
+        self.fill(Batch::default(), page)
+    }
+
+    /// Adds as many items of `page` to `batch` as fit, and moves past them.
+    fn fill(&mut self, mut batch: Batch, page: Page<Any>) -> Result<Batch> {
+        let mut count = 0;
+        self.start = Start::After(page.after);
         for item in page.items {
             let position = item.position;
             batch.push(&Event::new("item", &JournalItem::from(item))?, position);
@@ -103,7 +112,7 @@ impl Cursor {
                 break;
             }
         }
-        self.limit = if batch.is_full() { count } else { limit.max(2 * count).min(MAX_ITEMS) };
+        self.limit = if batch.is_full() { count } else { self.limit.max(2 * count).min(MAX_ITEMS) };
         Ok(batch)
     }
 }

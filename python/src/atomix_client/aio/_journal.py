@@ -2,7 +2,7 @@
 
 from collections import deque
 from collections.abc import AsyncIterator
-from typing import Generic
+from typing import Any, Generic
 
 from .._codec import Codec, V
 from .._core.link import Link
@@ -76,7 +76,7 @@ class Journal(Fenceable, Generic[V]):
             ago: Instead of `after`, starts with the items that were appended in this much time before now.
             limit: The maximum number of items, up to 4,096. A page also ends at about 256 KiB.
         """
-        return await self._pages.read({**start_query(after, ago), "limit": limit})
+        return self._pages.page(await self._pages.fetch({**start_query(after, ago), "limit": limit}))
 
     async def follow(self, after: Start | None = None, *, ago: Duration | None = None) -> "Follower[V]":
         """Returns a `Follower`, which yields the stored items and then waits for new ones.
@@ -84,7 +84,7 @@ class Journal(Fenceable, Generic[V]):
         The arguments are those of `read`. With `"now"`, you get every item that is appended after this method
         returns.
         """
-        return Follower(self._pages, await self.read(after, ago=ago))
+        return Follower(self._pages, await self._pages.fetch(start_query(after, ago)))
 
     async def reader(
         self, name: str, after: Start | None = None, *, ago: Duration | None = None
@@ -132,10 +132,10 @@ class Follower(Generic[V]):
     from one thread or task at a time.
     """
 
-    def __init__(self, pages: Pages[V], first: Page[V]) -> None:
+    def __init__(self, pages: Pages[V], first: Any) -> None:
         self._pages = pages
-        self._items = deque(first.items)
-        self.position = first.after
+        self._items = deque(first["items"])
+        self.position = int(first["after"])
         """The position of the latest item that you got. To resume later, pass it to `Journal.follow`."""
 
     async def next(self, timeout: Duration | None = None) -> Item[V]:
@@ -144,14 +144,15 @@ class Follower(Generic[V]):
         Raises:
             TimeoutError: No item arrived within `timeout`. By default, the wait is unlimited.
             Dropped: The journal has dropped the next item.
+            Undecodable: The next item doesn't fit the journal's type. The next call continues after it.
         """
         if not self._items:
-            self._items.extend((await self._pages.wait({"after": self.position}, timeout)).items)
+            self._items.extend((await self._pages.wait({"after": self.position}, timeout))["items"])
         if not self._items:
             raise TimeoutError("no item arrived in time")
-        item = self._items.popleft()
-        self.position = item.position
-        return item
+        found = self._items.popleft()
+        self.position = int(found["position"])
+        return self._pages.item(found)
 
     async def __aiter__(self) -> AsyncIterator[Item[V]]:
         while True:

@@ -9,7 +9,7 @@ from .._core.job import STALLED, Job
 from .._core.link import Link
 from .._core.request import Poll, Request
 from .._core.transport import backoff
-from .._errors import AtomixError, Conflict, Lost, Moved, Unavailable, Undecodable, Unknown, Unmet
+from .._errors import Conflict, Denied, Fenced, Lost, Unavailable, Undecodable, Unknown
 from .._journal_records import Item, Page, ReaderStatus, Start
 from .._time import Duration, milliseconds, now, seconds
 from . import _bridge
@@ -36,11 +36,11 @@ class Pages(Generic[V]):
         self._codec = codec
         self._route = f"journals/items{path}"
 
-    async def read(self, query: dict[str, object]) -> Page[V]:
-        return self._decode((await read(self.link, Request("GET", self._route, query))).data)
+    async def fetch(self, query: dict[str, object]) -> Any:
+        return (await read(self.link, Request("GET", self._route, query))).data
 
-    async def wait(self, query: dict[str, object], timeout: Duration | None) -> Page[V]:
-        """Returns the first page that has items, or an empty one after `timeout`."""
+    async def wait(self, query: dict[str, object], timeout: Duration | None) -> Any:
+        """Fetches the first page that has items, or an empty one after `timeout`."""
         transport = self.link.local.transport
         until = now() + seconds(timeout)
         deadline = until + transport.overtime(seconds(timeout))
@@ -49,20 +49,28 @@ class Pages(Generic[V]):
             sending = transport.send(request, deadline)
             reply = await _bridge.run(Job(sending, deadline - now(), lambda: Unavailable(STALLED)))
             if reply.data["items"] or now() >= until:
-                return self._decode(reply.data)
+                return reply.data
             await _bridge.run(Job(transport.slots.rest(request, until), until - now(), lambda: None))
 
-    def _decode(self, found: Any) -> Page[V]:
+    def item(self, found: Any) -> Item[V]:
+        position = int(found["position"])
+        try:
+            value = decoded(self._codec, found["value"], f"{self.path}, position {position}")
+        except Undecodable as error:
+            error.position = position
+            raise
+        return Item(position, found["age_ms"] / 1000, value)
+
+    def page(self, found: Any) -> Page[V]:
         items: list[Item[V]] = []
         for it in found["items"]:
             try:
-                value = decoded(self._codec, it["value"], f"{self.path}, position {it['position']}")
+                items.append(self.item(it))
             except Undecodable:
                 # End the page before this item, so that skipping it later doesn't skip any other.
                 if items:
                     break
                 raise
-            items.append(Item(int(it["position"]), it["age_ms"] / 1000, value))
         return Page(int(found["after"]), items, found["remaining"] + len(found["items"]) - len(items))
 
 
@@ -73,7 +81,7 @@ class Reader(Fenceable, Generic[V]):
     instances read the same page, only one of them can advance past it.
 
     If an item doesn't fit the journal's type, the reader stops before it with `Undecodable`. To skip the
-    item, `rewind` to the position in the error's message.
+    item, `rewind` to the error's `position`.
     """
 
     def __init__(self, pages: Pages[V], name: str, guard: Guard | None) -> None:
@@ -94,8 +102,8 @@ class Reader(Fenceable, Generic[V]):
 
         Those writes take effect exactly once for each item, even if several instances run at the same time.
         The function itself may run again after a conflict or an outage, and in several instances at once, so
-        it should have no side effects outside the transaction. If it raises an exception, the reader remains
-        where it was.
+        it should have no side effects outside the transaction. An exception leaves the reader where it was,
+        and is passed on unless another instance has processed the page in the meantime.
 
         Args:
             function: Gets the transaction and the page, which has at least one item.
@@ -114,35 +122,37 @@ class Reader(Fenceable, Generic[V]):
             return False
         give_up = now() + max(seconds(timeout), self._link.settings.timeout)
         pauses = backoff()
-        failure: AtomixError | None = None
+        is_retry = False
         while True:
             try:
                 # Whatever became of an earlier commit, the stored position says whether the page is done.
-                page = await self.read(limit=limit) if failure else first
-                if page.after != first.after:
-                    return True
-                # A condition is also false if another instance was faster, so this can't be raised earlier.
-                if isinstance(failure, Unmet):
-                    break
-                async with Transaction(self._link) as transaction:
-                    self.within(transaction).advance(page)
-                    result: object = function(transaction, page)
-                    await _bridge.result_of(result)
+                page = await self.read(limit=limit) if is_retry else first
+                if page.after == first.after:
+                    async with Transaction(self._link) as transaction:
+                        self.within(transaction).advance(page)
+                        result: object = function(transaction, page)
+                        await _bridge.result_of(result)
                 return True
-            except (Moved, Unmet, Conflict, Unavailable, Unknown) as error:
-                if isinstance(error, Lost) or now() > give_up:
+            except (Denied, Fenced, Lost):
+                raise
+            except (Conflict, Unavailable, Unknown):
+                if now() > give_up:
                     raise
-                failure = error
+            except Exception:
+                # A faster instance's writes can also make the function or one of its conditions fail.
+                if (await self.status()).position == first.after:
+                    raise
+                return True
+            is_retry = True
             await _bridge.sleep(next(pauses))
-        raise failure
 
     async def read(self, *, limit: int = 1000) -> Page[V]:
         """Returns up to `limit` items after the reader's position, without waiting for any."""
-        return await self._pages.read({"reader": self.name, "limit": limit})
+        return self._pages.page(await self._pages.fetch({"reader": self.name, "limit": limit}))
 
     async def next_page(self, *, limit: int = 1000, timeout: Duration | None = None) -> Page[V]:
         """Like `read`, but waits for an item, even through an outage. The page is empty after `timeout`."""
-        return await self._pages.wait({"reader": self.name, "limit": limit}, timeout)
+        return self._pages.page(await self._pages.wait({"reader": self.name, "limit": limit}, timeout))
 
     async def advance(self, page: Page[V]) -> None:
         """Moves the reader to the end of `page`. If your process crashes first, it gets the page again.
