@@ -73,6 +73,27 @@ class Conflict(NotDone):
     """
 
 
+class Dropped(NotDone):
+    """Raised when a journal has dropped the next item that you would read, instead of skipping it."""
+
+    oldest = 0
+    """The position after which you could read all remaining items. A full, busy journal soon drops more."""
+
+
+class UnknownPosition(NotDone):
+    """Raised when you read after a position that the journal never had.
+
+    This happens if the cluster was restored from an older backup, or the journal was deleted and recreated.
+    """
+
+
+class Moved(NotDone):
+    """Raised when a named reader can't advance, because another instance advanced it or someone rewound it.
+
+    If the advance was part of a transaction, none of its writes were applied. You should read again.
+    """
+
+
 class NotAcquired(NotDone):
     """Raised when a wait for a lock, leadership, or the permits of a semaphore or rate limiter times out."""
 
@@ -137,6 +158,8 @@ class Undecodable(AtomixError):
 
     original: Exception | None = None
     """The exception that your codec, your class or a parser raised, if any. It may quote the stored value."""
+    position: int | None = None
+    """If the value is an item of a journal, its position."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         # Leave out `original`, because task frameworks store pickled exceptions.

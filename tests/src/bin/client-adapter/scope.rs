@@ -39,6 +39,13 @@ pub(crate) enum Command {
     AcquireAll { key: String, requests: u64, tokens: u64 },
     Settle { key: String, estimated: u64, actual: u64 },
     Schedule,
+    CreateJournal { max_bytes: u64 },
+    Append { value: String },
+    Follow { after: String },
+    ReadPage,
+    Advance { from: String, to: String },
+    Rewind { after: String },
+    Process,
     Return { result: Ending },
 }
 
