@@ -3,10 +3,11 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+use atomix::queue::StepRefusal;
 use atomix::resource::shortage::FullQueue;
 use atomix::resource::text::brief;
 use atomix::transaction::TransactionError;
-use atomix::{Denial, Effect, Error, HasEffect, NotDone, ResourceError};
+use atomix::{Denial, Effect, Error, HasEffect, NotDone, QueueError, ResourceError};
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -108,12 +109,13 @@ pub(crate) enum Outcome {
     Done,
 }
 
-/// Narrows down the code `refused` or `unavailable`. `queue-full` means that a queue is at its capacity.
+/// Narrows down an error's code. `queue-full` means that a queue is at its capacity.
 /// `other-parameters` means that the session already requested the same grant with other parameters.
 /// `key-used` means that the `Idempotency-Key` belongs to an item or task that the session no longer holds.
 /// `credentials-unconfirmed` means that the servers reject your credentials, but have no leader to confirm it.
 /// `waiting-period` means that the cluster was just restored or copied, and doesn't grant locks, permits,
-/// leadership, memberships or tasks yet. Future versions may add reasons.
+/// leadership, memberships or tasks yet. `permanent` means that a task's step can never succeed, so you must
+/// fail the task without a retry. Future versions may add reasons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Reason {
@@ -122,14 +124,31 @@ pub(crate) enum Reason {
     KeyUsed,
     CredentialsUnconfirmed,
     WaitingPeriod,
+    Permanent,
 }
 
 impl Reason {
     /// Returns the reason that a library error reports through its sources, if any.
     pub(crate) fn of(error: &(dyn std::error::Error + 'static)) -> Option<Self> {
-        let mut sources = std::iter::successors(Some(error), |error| (*error).source());
-        sources.any(|source| source.is::<FullQueue>()).then_some(Reason::QueueFull)
+        if step_refusal(error).is_some_and(|refusal| refusal.is_permanent()) {
+            return Some(Reason::Permanent);
+        }
+        sources(error).any(|source| source.is::<FullQueue>()).then_some(Reason::QueueFull)
     }
+}
+
+type Source<'a> = &'a (dyn std::error::Error + 'static);
+
+fn sources(error: Source<'_>) -> impl Iterator<Item = Source<'_>> {
+    std::iter::successors(Some(error), |error| (*error).source())
+}
+
+/// Returns why a queue rejected a step, if that caused a library error.
+pub(crate) fn step_refusal(error: Source<'_>) -> Option<StepRefusal> {
+    sources(error).find_map(|source| match source.downcast_ref() {
+        Some(QueueError::Step(refusal)) => Some(*refusal),
+        _ => source.downcast_ref().copied(),
+    })
 }
 
 /// An error.
@@ -140,7 +159,7 @@ pub(crate) struct ProblemBody<'a> {
     title: &'static str,
     status: u16,
     code: Code,
-    /// Present only for some errors with the code `refused` or `unavailable`.
+    /// Present only for some errors.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     reason: Option<Reason>,

@@ -49,8 +49,10 @@ async fn routes_with(http: &Http, option: &str) -> Vec<Vec<Request>> {
             let parameters = operation["parameters"].as_array().map_or(&[][..], Vec::as_slice);
             let has = |name: &str| parameters.iter().any(|parameter| parameter["name"] == name);
             // The tests in `holding` have the routes that need a session. Those in `rate_limiters` have the
-            // route that recognizes a retry without replaying its response.
-            if !has(option) || has("Atomix-Session") || path.starts_with("/v1/rate-limiters/acquire/") {
+            // route that recognizes a retry without replaying its response, and a step needs a task too.
+            let is_special =
+                ["/v1/rate-limiters/acquire/", "/v1/tasks/begin-step/"].iter().any(|it| path.starts_with(it));
+            if !has(option) || has("Atomix-Session") || is_special {
                 continue;
             }
             let mut uris = vec![path.replace("{path}", operation["tags"][0].as_str().unwrap()) + "?"];
@@ -340,6 +342,10 @@ async fn each_stream_resumes_at_each_of_its_ids_without_a_loss() {
     let mut candidacy = None;
     for route in routes_with(&http, "Last-Event-ID").await {
         let uri = &route[0].uri;
+        // A task's stream starts over with its current status instead.
+        if uri.starts_with("/v1/tasks/") {
+            continue;
+        }
         let mut first = http.events(uri).await;
         first.expect("ready").await;
         let mut ids = vec![first.last_id.clone()];

@@ -47,12 +47,18 @@ pub(crate) struct Event {
     /// The payload, as a single line of JSON. Without line breaks, user data can't end the event or inject
     /// another one.
     data: String,
+    is_last: bool,
 }
 
 impl Event {
     pub(crate) fn new(name: &'static str, data: &impl Serialize) -> Result<Self> {
         let data = serde_json::to_string(data).map_err(|error| Problem::new(Code::Unreadable, error))?;
-        Ok(Event { name, data: in_one_line(data) })
+        Ok(Event { name, data: in_one_line(data), is_last: false })
+    }
+
+    /// Makes the stream close after this event, without an `end` event.
+    pub(crate) fn last(self) -> Self {
+        Event { is_last: true, ..self }
     }
 }
 
@@ -193,6 +199,7 @@ async fn fill(ring: Arc<Mutex<Ring>>, source: impl Stream<Item = Result<Event>>,
             }
             _ = upkeep.tick() => ring.lock().drop_old(),
             event = source.next() => match event {
+                Some(Ok(event)) if event.is_last => return ring.lock().push(&event),
                 Some(Ok(event)) => ring.lock().push(&event),
                 Some(Err(problem)) => break problem.of_read(),
                 None => break Problem::new(Code::Unavailable, "the subscription was closed: reconnect to \

@@ -148,7 +148,9 @@ impl Cursor {
             self.position += 1;
             self.offset = 0;
         }
-        if let Some(end) = ring.end_data() {
+        if ring.is_complete() {
+            self.has_ended = true;
+        } else if let Some(end) = ring.end_data() {
             self.has_ended = true;
             chunk.extend(ring.text("end", end, self.position).bytes());
         } else if self.is_suspended != ring.is_suspended() {

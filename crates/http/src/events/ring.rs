@@ -87,6 +87,8 @@ pub(super) struct Ring {
     is_suspended: bool,
     /// The data of the `end` event, which is set when the subscription ends.
     end: Option<String>,
+    /// Whether the newest event is the stream's last one.
+    is_complete: bool,
     changed: watch::Sender<()>,
     /// Whether the ring has only one reader, which drops the events itself.
     is_private: bool,
@@ -104,6 +106,7 @@ impl Ring {
             bytes: 0,
             is_suspended: false,
             end: None,
+            is_complete: false,
             changed: watch::Sender::new(()),
             is_private: false,
         }
@@ -125,6 +128,7 @@ impl Ring {
         self.bytes += text.len() + OVERHEAD;
         self.budget.bytes.fetch_add(text.len() + OVERHEAD, Ordering::Relaxed);
         self.events.push_back((Instant::now(), text.into()));
+        self.is_complete = event.is_last;
         self.trim();
         self.changed.send_replace(());
     }
@@ -165,6 +169,10 @@ impl Ring {
 
     pub(super) fn has_ended(&self) -> bool {
         self.end.is_some()
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.is_complete
     }
 
     pub(super) fn end_data(&self) -> Option<&str> {

@@ -5,16 +5,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use atomix::FencingToken;
-use atomix::queue::Failure;
 use atomix::queue::op::Retry;
+use atomix::queue::{Dropped, Failure};
 use atomix::resource::encoding::Any;
 use atomix::resource::limits::CLOCK_DRIFT;
 use atomix::shards::op::JoinWith;
+use bytes::Bytes;
 use serde::Serialize;
 use serde_json::Value;
 use utoipa::ToSchema;
 
 use crate::json::TaskNumber;
+use crate::problem::Code;
 use crate::request::json::Data;
 
 /// The grant that a caller requests.
@@ -39,10 +41,20 @@ pub(super) enum Wanted {
     },
     Task {
         key: String,
+        skill: Skill,
     },
     ShardMember {
         join: JoinWith,
     },
+}
+
+/// The tasks that a worker can handle. Each variant includes the earlier ones.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Skill {
+    /// Tasks that have no steps.
+    Plain,
+    Steps,
+    Undoing,
 }
 
 impl Wanted {
@@ -58,9 +70,15 @@ impl Wanted {
         }
     }
 
+    /// Returns what to request instead from a cluster that doesn't support this request yet.
+    pub(super) fn before_upgrade(&self) -> Option<Self> {
+        let Wanted::Task { key, skill: Skill::Steps } = self else { return None };
+        Some(Wanted::Task { key: key.clone(), skill: Skill::Plain })
+    }
+
     /// Returns the idempotency key if this is a request to take an item or task.
     pub(super) fn key(&self) -> Option<String> {
-        if let Wanted::Item { key } | Wanted::Task { key } = self { Some(key.clone()) } else { None }
+        if let Wanted::Item { key } | Wanted::Task { key, .. } = self { Some(key.clone()) } else { None }
     }
 }
 
@@ -68,6 +86,8 @@ impl Wanted {
 pub(super) enum Ending {
     Release,
     Done,
+    /// Completes a task with its encoded result, or with the reason why it has none.
+    Complete(Result<Bytes, Dropped>),
     Fail(Failure, Retry),
     /// Returns an item without counting the attempt, which `Release` would.
     Return,
@@ -77,11 +97,22 @@ impl Ending {
     /// The name of each `Ending` variant, indexed by the result of `code`.
     pub(super) const NAMES: [&str; 5] = ["released", "done", "failed", "postponed", "returned"];
 
+    /// Returns what to report instead after the cluster rejected this ending with `code`, if the task's result
+    /// may be the cause.
+    pub(super) fn without_result(&self, code: Code) -> Option<Ending> {
+        match (self, code) {
+            (Ending::Complete(Ok(_)), Code::TooLarge) => Some(Ending::Complete(Err(Dropped::TooLarge))),
+            (Ending::Complete(Ok(_)), Code::Full) => Some(Ending::Complete(Err(Dropped::NoRoom))),
+            (Ending::Complete(_), Code::Full | Code::NeedsUpgrade | Code::Forbidden) => Some(Ending::Done),
+            _ => None,
+        }
+    }
+
     /// Returns the number that represents this variant in a delegated session's stored state.
     pub(super) fn code(&self) -> u8 {
         match self {
             Ending::Release => 0,
-            Ending::Done => atomix::resource::delegation::DONE,
+            Ending::Done | Ending::Complete(_) => atomix::resource::delegation::DONE,
             Ending::Fail(_, Retry::Postponed(_)) => 3,
             Ending::Fail(..) => 2,
             Ending::Return => 4,
@@ -186,6 +217,9 @@ pub(super) struct Grant {
     /// Whether this is the last attempt. If the last attempt fails, the task becomes dead.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) is_last_attempt: Option<bool>,
+    /// Present if you must undo the task instead of running it. You only get such a task with `undo=true`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) is_undo: Option<bool>,
     /// How long the task had been due when this attempt began, in milliseconds. Only present if you took the
     /// task with `Prefer: timing`, and the time is known.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -220,6 +254,7 @@ impl Grant {
             headers: None,
             attempt: None,
             is_last_attempt: None,
+            is_undo: None,
             waited_ms: None,
             idempotency_key: None,
             data: None,

@@ -11,10 +11,11 @@
 //! |---|---|
 //! | `delegated` | Sessions that the cluster stores |
 //! | `opening`, `account`, `session_header` | Opening, limiting and identifying sessions |
-//! | `grant`, `keys`, `refusals`, `rejection`, `survivals` | Request, response and error types |
+//! | `completion`, `grant`, `keys`, `refusals`, `rejection`, `survivals` | Request, response and error types |
 //! | All others | Routes |
 
 mod account;
+mod completion;
 mod delegated;
 mod elections;
 mod grant;

@@ -13,8 +13,9 @@ use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
+use super::completion::TaskCompletion;
 use super::delegated::SessionRequest;
-use super::grant::{Ending, Grant, Kind, Wanted};
+use super::grant::{Ending, Grant, Kind, Skill, Wanted};
 use super::keys::TakeKey;
 use super::rejection::Rejection;
 use super::session_header::SessionHeader;
@@ -84,18 +85,32 @@ struct TaskFailure {
     retry_after_ms: Option<u64>,
 }
 
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct TakeTask {
+    /// How long to wait, in milliseconds. By default, the request doesn't wait. The server limits the wait to
+    /// 30 seconds or four times the session's `ttl_ms`, whichever is shorter. If the wait would end during
+    /// the waiting period after a restore, the request fails immediately with status 503.
+    wait_ms: Option<u64>,
+    /// Says that the worker has an undo handler, and knows steps. From then on, the queue keeps each task that
+    /// dies, or that is canceled after it began a step, until such a worker has undone it.
+    undo: Option<bool>,
+}
+
 /// The optional details that a worker wants with its task (RFC 7240).
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 struct Preferences {
-    /// Send `timing` to receive `waited_ms`, which costs the cluster one more read.
+    /// Send `timing` to receive `waited_ms`, which costs the cluster one more read. Send `steps` if the worker
+    /// knows steps, or it never receives a task that has begun one. Separate both with a comma.
     #[param(rename = "Prefer", nullable = false)]
     prefer: Option<String>,
 }
 
 impl Preferences {
-    fn wants_timing(&self) -> bool {
-        self.prefer.iter().flat_map(|list| list.split(',')).any(|it| it.trim().eq_ignore_ascii_case("timing"))
+    fn has(&self, name: &str) -> bool {
+        self.prefer.iter().flat_map(|list| list.split(',')).any(|it| it.trim().eq_ignore_ascii_case(name))
     }
 }
 
@@ -198,28 +213,36 @@ async fn release_item(
 /// If the sessions of a task's last two attempts expired, the task is suspected of crashing its workers. A
 /// session that receives such a task gets no other one until that attempt has ended, or for at most 30 seconds.
 #[utoipa::path(post, path = "/v1/tasks/take/{*path}", tag = "tasks",
-    params(At, Wait, SessionHeader, TakeKey, Preferences, SurvivedHeader), responses(
+    params(At, TakeTask, SessionHeader, TakeKey, Preferences, SurvivedHeader), responses(
     (status = 200, description = "The task", body = Grant),
     (status = 204, description = "No task became available in time"),
 ))]
 async fn take_task(
     request: SessionRequest,
     At(path): At,
-    Params(wait): Params<Wait>,
-    key: TakeKey,
+    Params(TakeTask { wait_ms, undo }): Params<TakeTask>,
+    TakeKey { key }: TakeKey,
     preferences: Preferences,
     caller: Caller,
     survivals: Survivals,
 ) -> Result<Response, Rejection> {
     survivals.report(&caller, &path).await;
-    take(&request, &path, Wanted::Task { key: key.key }, wait, preferences.wants_timing()).await
+    let skill = match (undo, preferences.has("steps")) {
+        (Some(true), _) => Skill::Undoing,
+        (_, true) => Skill::Steps,
+        (_, false) => Skill::Plain,
+    };
+    take(&request, &path, Wanted::Task { key, skill }, Wait { wait_ms }, preferences.has("timing")).await
 }
 
 /// Marks a task that the session took as done, which removes it from the queue.
 ///
 /// Works even after `valid_for_ms`, until another worker gets the task. You can retry this request while the
 /// session is open. After that, a retry's effect is `unknown`.
-#[utoipa::path(post, path = "/v1/tasks/done/{*path}", tag = "tasks", params(At, TakenGrant, SessionHeader), responses(
+///
+/// The task is done even if its result can't be read or stored. Its status then says why it has no result.
+#[utoipa::path(post, path = "/v1/tasks/done/{*path}", tag = "tasks", params(At, TakenGrant, SessionHeader),
+    request_body = Option<TaskCompletion>, responses(
     (status = 204, description = "The task is done"),
     (status = 409, description = "The session no longer holds the task"),
 ))]
@@ -227,8 +250,10 @@ async fn finish_task(
     request: Result<SessionRequest>,
     At(path): At,
     Params(params): Params<TakenGrant>,
+    body: Result<Options<TaskCompletion>>,
 ) -> Result<StatusCode, Rejection> {
-    report(request, Kind::Task, &path, params, Ending::Done).await
+    let ending = TaskCompletion::ending(body.map(|Options(body)| body))?;
+    report(request, Kind::Task, &path, params, ending).await
 }
 
 /// Reports that the current attempt at a task failed.

@@ -13,6 +13,7 @@ mod shards;
 mod spelling;
 mod style;
 pub mod tags;
+mod task_status;
 mod tasks;
 
 use std::time::Duration;
@@ -26,6 +27,8 @@ pub use self::data::{Data, twin_in};
 pub use self::shards::{ShardStatus, shard_json};
 pub use self::spelling::Lookalike;
 pub(crate) use self::style::Style;
+pub(crate) use self::task_status::Stage;
+pub use self::task_status::{HistoryFacts, StatusFacts};
 pub use self::tasks::{TaskFacts, TaskNumber, reason};
 
 /// The largest integer that is safe in a JSON parser that reads numbers as floats, such as JavaScript's.

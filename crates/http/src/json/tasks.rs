@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use atomix::queue::{Returned, TaskInfo};
+use atomix::queue::{AttemptError, Returned, TaskInfo};
 use atomix::resource::encoding::Any;
 use serde::{Serialize, Serializer};
 use utoipa::openapi::schema::{ObjectBuilder, Schema, SchemaType, Type};
@@ -71,7 +71,7 @@ pub struct TaskFacts {
 
 /// Why an attempt didn't complete its task.
 #[derive(Debug, Serialize, ToSchema)]
-struct TaskError {
+pub(super) struct TaskError {
     attempt: u32,
     /// Milliseconds since the attempt ended.
     age_ms: u64,
@@ -80,21 +80,26 @@ struct TaskError {
     text: String,
 }
 
-impl From<&TaskInfo<Any>> for TaskFacts {
-    fn from(task: &TaskInfo<Any>) -> Self {
-        let errors = task.errors.iter().map(|error| TaskError {
+impl From<&AttemptError> for TaskError {
+    fn from(error: &AttemptError) -> Self {
+        TaskError {
             attempt: error.attempt,
             age_ms: milliseconds(error.age),
             reason: reason(Some(error.reason)),
             text: error.text.clone(),
-        });
+        }
+    }
+}
+
+impl From<&TaskInfo<Any>> for TaskFacts {
+    fn from(task: &TaskInfo<Any>) -> Self {
         TaskFacts {
             id_text: task.id.0.to_string(),
             attempts: task.attempts,
             reason: task.returned.is_some().then(|| reason(task.returned)),
             unreadable: task.is_unreadable,
             aborted: task.is_aborted,
-            errors: errors.collect(),
+            errors: task.errors.iter().map(TaskError::from).collect(),
             key: task.key.clone(),
             group: task.group.clone(),
             headers: task.headers.clone(),

@@ -115,15 +115,19 @@ impl From<TaskInfo<Any>> for Task {
     }
 }
 
+/// Validates the `limit` parameter of a listing.
+pub(super) fn page_limit(limit: Option<usize>) -> Result<usize> {
+    Some(limit.unwrap_or(DEFAULT_LIMIT))
+        .filter(|limit| (1..=MAX_LIMIT).contains(limit))
+        .ok_or_else(|| Problem::malformed(format!("`limit` must be between 1 and {MAX_LIMIT}")))
+}
+
 /// Returns a page of the tasks in one state.
 #[utoipa::path(get, path = "/v1/tasks/list/{*path}", tag = "tasks", params(At, List), responses(
     (status = 200, description = "The page", body = TaskPage),
 ))]
 async fn list_tasks(caller: Caller, At(path): At, Params(params): Params<List>) -> Result<Json<TaskPage>> {
-    let limit = params.limit.unwrap_or(DEFAULT_LIMIT);
-    if !(1..=MAX_LIMIT).contains(&limit) {
-        return Err(Problem::malformed(format!("`limit` must be between 1 and {MAX_LIMIT}")));
-    }
+    let limit = page_limit(params.limit)?;
     let after = params.page.map(|page| page.parse().map(Index)).transpose();
     let after = after
         .map_err(|_| Problem::malformed("`page` is invalid: pass the `next` value from the previous page"))?;

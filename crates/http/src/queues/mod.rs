@@ -1,22 +1,24 @@
 //! The queue and task routes that don't need a session. See `holding::takes` for the others.
 //!
-//! Each write is a single command, so it can be retried with an idempotency key. The exceptions are reviving or
-//! discarding all dead tasks, which doesn't accept a key, and running a schedule, which doesn't need one.
+//! Most writes are a single command, so they can be retried with an idempotency key. The exceptions are reviving
+//! or discarding all dead tasks, which doesn't accept a key, and the [`unrecorded_routes`].
 //!
 //! Handles are always opened without settings, so that an existing queue keeps the ones that it has.
 
+mod groups;
 mod items;
 mod listing;
 mod outcomes;
 mod schedules;
 mod settings;
+mod steps;
 mod tasks;
+mod undoing;
 
 use atomix::resource::encoding::Any;
 use atomix::{DistributedQueue, DistributedTaskQueue};
 
 pub(crate) use self::listing::{Counts, counts_of};
-pub(crate) use self::schedules::unrecorded_routes;
 use crate::gateway::Routes;
 
 pub(crate) type Queue = DistributedQueue<Any>;
@@ -29,4 +31,10 @@ pub(crate) fn routes() -> Routes {
         .merge(outcomes::routes())
         .merge(schedules::routes())
         .merge(settings::routes())
+        .merge(undoing::routes())
+}
+
+/// Returns the routes that are safe to repeat without an idempotency record.
+pub(crate) fn unrecorded_routes() -> Routes {
+    schedules::unrecorded_routes().merge(steps::routes()).merge(groups::routes())
 }

@@ -31,7 +31,7 @@ pub(super) fn routes() -> Routes {
 }
 
 /// Returns the route that needs no idempotency record, because the queue itself recognizes repeats.
-pub(crate) fn unrecorded_routes() -> Routes {
+pub(super) fn unrecorded_routes() -> Routes {
     Routes::new().routes(routes!(run_schedule))
 }
 
@@ -100,7 +100,16 @@ impl Run {
         if let Some(tolerance) = self.tolerance_ms {
             schedule = schedule.tolerance(Duration::from_millis(tolerance));
         }
-        let submit = Submit { delay_ms, priority, key, rerun, group, headers, keep_outcome: None };
+        let submit = Submit {
+            delay_ms,
+            priority,
+            key,
+            rerun,
+            group,
+            headers,
+            keep_outcome: None,
+            keep_result_ms: None,
+        };
         Ok(schedule.options(submit.options()?))
     }
 }

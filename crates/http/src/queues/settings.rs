@@ -4,6 +4,7 @@ use std::num::{NonZeroU32, NonZeroU64};
 use std::time::Duration;
 
 use atomix::QueueSettings;
+use atomix::queue::op::GROUP_CONCURRENCY;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -43,6 +44,15 @@ struct TaskSettings {
     /// Maximum number of tasks, including dead ones.
     capacity: Option<u64>,
     rate_limit: Option<RateLimit>,
+    /// How many tasks of one group may run at the same time, 1 by default. If you omit this setting, it remains
+    /// unchanged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1, maximum = 1000)]
+    group_concurrency: Option<u32>,
+    /// How long the queue keeps the result of every task, in milliseconds, 0 by default. If you omit this
+    /// setting, it remains unchanged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    keep_results_ms: Option<u64>,
 }
 
 /// Limits all workers combined to starting at most `tasks` attempts per period.
@@ -72,6 +82,8 @@ impl From<QueueSettings> for TaskSettings {
             backoff_longest_ms: Some(milliseconds(longest)),
             capacity: settings.get_capacity().map(|capacity| capacity.min(MAX_EXACT)),
             rate_limit: settings.get_rate_limit().and_then(rate_limit),
+            group_concurrency: settings.get_group_concurrency(),
+            keep_results_ms: settings.get_keep_results().map(milliseconds),
         }
     }
 }
@@ -102,6 +114,12 @@ impl From<TaskSettings> for QueueSettings {
         if let Some(RateLimit { tasks, period_ms }) = given.rate_limit {
             settings = settings.rate_limit(tasks.get(), time(period_ms.get()));
         }
+        if let Some(tasks) = given.group_concurrency {
+            settings = settings.group_concurrency(tasks);
+        }
+        if let Some(kept) = given.keep_results_ms {
+            settings = settings.keep_results(time(kept));
+        }
         settings
     }
 }
@@ -115,7 +133,7 @@ async fn get_task_settings(caller: Caller, At(path): At, _: NoParams) -> Result<
     Ok(Json(caller.find(&path, inspect).await?.unwrap_or_default().into()))
 }
 
-/// Replaces all of a queue's settings, even while it is in use. Creates the queue if it doesn't exist.
+/// Replaces a queue's settings, even while it is in use. Creates the queue if it doesn't exist.
 #[utoipa::path(put, path = "/v1/tasks/settings/{*path}", tag = "tasks", params(At), request_body = TaskSettings,
     responses((status = 204, description = "The settings were saved")))]
 async fn put_task_settings(
@@ -129,6 +147,11 @@ async fn put_task_settings(
         if time == Some(0) {
             return Err(Problem::malformed(format!("`{name}` must be at least 1; omit it for no limit")));
         }
+    }
+    if settings.group_concurrency.is_some_and(|tasks| !(1..=GROUP_CONCURRENCY).contains(&tasks)) {
+        return Err(Problem::malformed(format!(
+            "`group_concurrency` must be between 1 and {GROUP_CONCURRENCY}"
+        )));
     }
     let settings = settings.into();
     let configure = |tasks: TaskQueue| async move { Ok(tasks.configure(settings).await?) };

@@ -44,8 +44,8 @@ pub(super) struct Submit {
     /// Adds the task even if a task with the same `key` is running. The new task runs afterward. If that
     /// task is waiting instead, it gets this body, the earlier due time and the higher priority.
     pub(super) rerun: Option<bool>,
-    /// The task's group, up to 1,024 bytes. Tasks in a group run one at a time, in the order in which they
-    /// were submitted.
+    /// The task's group, up to 1,024 bytes. By default, the tasks in a group run one at a time, in the order
+    /// in which they were submitted.
     #[param(min_length = 1)]
     pub(super) group: Option<String>,
     /// Headers for the worker, such as a trace context, as a JSON object with string values.
@@ -54,6 +54,10 @@ pub(super) struct Submit {
     /// Keeps the task's outcome for `GET /v1/tasks/outcome`. If a task with the same `key` already exists,
     /// keeps that task's outcome.
     pub(super) keep_outcome: Option<bool>,
+    /// Keeps the task's outcome and result for `GET /v1/tasks/status`, for this many milliseconds after the
+    /// task leaves the queue.
+    #[param(minimum = 1)]
+    pub(super) keep_result_ms: Option<u64>,
 }
 
 impl Submit {
@@ -65,6 +69,11 @@ impl Submit {
                 return Err(Problem::malformed("`rerun` can only be used together with `key`"));
             }
             options = options.rerun();
+        }
+        match self.keep_result_ms {
+            Some(0) => return Err(Problem::malformed("`keep_result_ms` must be at least 1")),
+            Some(time) => options = options.keep_result(Duration::from_millis(time)),
+            None => {}
         }
         if let Some(key) = self.key {
             if key.len() > NAME_BYTES {
@@ -114,6 +123,23 @@ impl Chosen {
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
+pub(super) struct ById {
+    /// The task's ID.
+    id: Option<u64>,
+    /// The ID as a string. Use this instead of `id` if your client would round large numbers.
+    #[param(value_type = Option<String>, pattern = "^[0-9]{1,19}$")]
+    id_text: Option<u64>,
+}
+
+impl ById {
+    pub(super) fn id(self) -> Result<Index> {
+        required_id(self.id, self.id_text)
+    }
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
 struct Dead {
     /// The ID of a dead task.
     id: Option<u64>,
@@ -144,11 +170,15 @@ impl Dead {
 }
 
 /// Returns the task ID from either the `id` or the `id_text` parameter. Rejects a request that has both.
-pub(super) fn one_id(number: Option<u64>, text: Option<u64>) -> Result<Option<u64>> {
+fn one_id(number: Option<u64>, text: Option<u64>) -> Result<Option<u64>> {
     if number.is_some() && text.is_some() {
         return Err(Problem::malformed("`id` and `id_text` can't be used together: send only `id_text`"));
     }
     Ok(number.or(text))
+}
+
+pub(super) fn required_id(number: Option<u64>, text: Option<u64>) -> Result<Index> {
+    one_id(number, text)?.map(Index).ok_or_else(|| Problem::malformed("the `id` parameter is required"))
 }
 
 /// The result of a submission.
@@ -173,7 +203,7 @@ pub(super) fn rounding_hint(task: &Selector) -> &'static str {
     }
 }
 
-fn found(is_found: Option<bool>, task: &Selector, otherwise: String) -> Result<StatusCode> {
+pub(super) fn found(is_found: Option<bool>, task: &Selector, otherwise: String) -> Result<StatusCode> {
     if is_found == Some(true) {
         Ok(StatusCode::NO_CONTENT)
     } else {
@@ -297,8 +327,8 @@ async fn run_task_now(caller: Caller, At(path): At, Params(chosen): Params<Chose
 #[utoipa::path(post, path = "/v1/tasks/revive/{*path}", tag = "tasks", params(At, Dead), responses(
     (status = 204, description = "The task is waiting again",
         headers(("Atomix-Count" = u64, description = "With `all`, the number of tasks that were revived"))),
-    (status = 404, description = "The dead task doesn't exist, or another task with the same key is \
-        waiting or running"),
+    (status = 404, description = "The dead task doesn't exist, its undo handler has started, or another \
+        task with the same key is waiting or running"),
 ))]
 async fn revive_task(caller: Caller, At(path): At, Params(dead): Params<Dead>) -> Result<Response> {
     let Some(id) = dead.id(caller.keyed.is_some())? else {
@@ -310,7 +340,10 @@ async fn revive_task(caller: Caller, At(path): At, Params(dead): Params<Dead>) -
     found(
         is_revived,
         &Selector::Id(Index(id)),
-        format!("{path} has no dead task {id}, or a task with the same key is waiting or running"),
+        format!(
+            "{path} has no dead task {id}, its undo handler has started, or a task with the same key is \
+             waiting or running"
+        ),
     )
     .map(IntoResponse::into_response)
 }
@@ -319,7 +352,7 @@ async fn revive_task(caller: Caller, At(path): At, Params(dead): Params<Dead>) -
 #[utoipa::path(post, path = "/v1/tasks/discard/{*path}", tag = "tasks", params(At, Dead), responses(
     (status = 204, description = "The task was removed",
         headers(("Atomix-Count" = u64, description = "With `all`, the number of tasks that were removed"))),
-    (status = 404, description = "There is no such dead task"),
+    (status = 404, description = "There is no such dead task, or it still needs undoing"),
 ))]
 async fn discard_task(caller: Caller, At(path): At, Params(dead): Params<Dead>) -> Result<Response> {
     let Some(id) = dead.id(caller.keyed.is_some())? else {
@@ -328,6 +361,10 @@ async fn discard_task(caller: Caller, At(path): At, Params(dead): Params<Dead>) 
     };
     let discard = |tasks: TaskQueue| async move { Ok(tasks.discard(Index(id)).await?) };
     let is_discarded = caller.find(&path, discard).await?;
-    found(is_discarded, &Selector::Id(Index(id)), format!("{path} has no dead task {id}"))
-        .map(IntoResponse::into_response)
+    found(
+        is_discarded,
+        &Selector::Id(Index(id)),
+        format!("{path} has no dead task {id}, or it still needs undoing"),
+    )
+    .map(IntoResponse::into_response)
 }

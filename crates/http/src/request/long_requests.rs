@@ -20,13 +20,14 @@ use crate::callers::Caller;
 use crate::problem::{Code, Problem, Result};
 
 /// The routes whose handlers call [`Caller::check_may_wait`] before they wait.
-const CHECKING_ROUTES: [&str; 7] = [
+const CHECKING_ROUTES: [&str; 8] = [
     "/v1/elections/leader/",
     "/v1/locks/holder/",
     "/v1/queues/take/",
     "/v1/rate-limiters/acquire/",
     "/v1/semaphores/holder/",
     "/v1/tasks/outcome/",
+    "/v1/tasks/status/",
     "/v1/tasks/take/",
 ];
 

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use atomix::collections::queue::op::NAME_BYTES;
-use atomix::collections::queue::{Submitted, TaskOptions};
-use atomix::resource::encoding::Any;
+use atomix::collections::queue::{Dropped, Submitted, TaskOptions};
+use atomix::resource::encoding::{Any, encode_value};
 use atomix::{Deferred, Index, Transaction, TransactionError};
+use bytes::Bytes;
 
 use super::answer::{Answer, integer};
 use super::fields::{Fields, Parsed};
@@ -69,7 +70,11 @@ pub(super) enum Effect {
     Submit(Any, TaskOptions),
     CancelById(Index),
     CancelByKey(String),
-    TaskDone(Index),
+    AbortById(Index),
+    AbortByKey(String),
+    Discard(Index),
+    TaskDone(Index, Option<Result<Bytes, Dropped>>),
+    StepDone(Index, String, Bytes),
 }
 
 use Effect::*;
@@ -102,11 +107,17 @@ pub(super) const EFFECTS: &[Operation<Effect>] = &[
     op(
         "tasks submit",
         Kind::Tasks,
-        &["value", "delay", "priority", "key", "rerun", "group", "headers"],
+        &["value", "delay", "priority", "key", "rerun", "group", "headers", "keep_result"],
         submit,
     ),
-    op("tasks cancel", Kind::Tasks, &["id", "key"], cancel),
-    op("tasks done", Kind::TakenTasks, &["token"], |part| part.index("token").map(TaskDone)),
+    op("tasks cancel", Kind::Tasks, &["id", "key"], |part| chosen(part, CancelById, CancelByKey)),
+    op("tasks abort", Kind::Tasks, &["id", "key"], |part| chosen(part, AbortById, AbortByKey)),
+    op("tasks discard", Kind::Tasks, &["id"], |part| part.index("id").map(Discard)),
+    op("tasks done", Kind::TakenTasks, &["token", "result", "dropped"], done),
+    op("tasks step", Kind::Tasks, &["token", "name", "value"], |part| {
+        let output = encode_value(&part.value()?).map_err(|error| format!("\"value\": {error}"))?;
+        Ok(StepDone(part.index("token")?, part.text("name")?.into(), output))
+    }),
 ];
 
 fn submit(part: &Fields<'_>) -> Parsed<Effect> {
@@ -128,13 +139,32 @@ fn submit(part: &Fields<'_>) -> Parsed<Effect> {
     for (name, value) in part.optional("headers", Fields::texts)?.unwrap_or_default() {
         options = options.header(name, value);
     }
+    match part.optional("keep_result", Fields::duration)? {
+        Some(Duration::ZERO) => return Err("\"keep_result\" can't be zero: leave it out instead".into()),
+        Some(time) => options = options.keep_result(time),
+        None => {}
+    }
     Ok(Submit(part.value()?, options))
 }
 
-fn cancel(part: &Fields<'_>) -> Parsed<Effect> {
+fn done(part: &Fields<'_>) -> Parsed<Effect> {
+    let result = match (part.optional("result", Fields::get)?, part.optional("dropped", Fields::text)?) {
+        (None, None) => None,
+        (Some(result), None) => Some(encode_value(result).map_err(|_| Dropped::Unencodable)),
+        (None, Some("too-large")) => Some(Err(Dropped::TooLarge)),
+        (None, Some("unencodable")) => Some(Err(Dropped::Unencodable)),
+        _ => {
+            return Err("\"dropped\" replaces \"result\", and must be \"too-large\" or \"unencodable\"".into());
+        }
+    };
+    Ok(TaskDone(part.index("token")?, result))
+}
+
+/// Parses an operation on a task that is identified by its ID or its key.
+fn chosen(part: &Fields<'_>, by_id: fn(Index) -> Effect, by_key: fn(String) -> Effect) -> Parsed<Effect> {
     match (part.has("id"), part.has("key")) {
-        (true, false) => part.index("id").map(CancelById),
-        (false, true) => key_of_task(part).map(CancelByKey),
+        (true, false) => part.index("id").map(by_id),
+        (false, true) => key_of_task(part).map(by_key),
         _ => Err("identify the task with either \"id\" or \"key\", but not both".into()),
     }
 }
@@ -198,13 +228,18 @@ impl Effect {
             ValueClear => _ = variable().clear(),
             LongSet(number) => _ = long().set(*number),
             QueuePush(item) => _ = queue().push(item),
-            TaskDone(token) => tasks().done_for_caller(*token),
+            TaskDone(token, None) => tasks().done_for_caller(*token),
+            TaskDone(token, Some(result)) => tasks().done_with_for_caller(*token, result.clone()),
+            StepDone(token, name, output) => tasks().finish_step_for_caller(*token, name, output.clone()),
             LongAdd(delta) => return later(long().add(*delta), |sum| Answer::value(integer(sum))),
             QueuePop => return later(queue().pop(), Answer::item),
             Publish(message) => return later(handles.topics[path].within(txn).publish(message), published),
             Submit(task, options) => return later(tasks().submit_with(task, options.clone()), submitted),
             CancelById(id) => return later(tasks().cancel(*id), cancelled),
             CancelByKey(key) => return later(tasks().cancel_by_key(key), cancelled),
+            AbortById(id) => return later(tasks().abort(*id), cancelled),
+            AbortByKey(key) => return later(tasks().abort_by_key(key), cancelled),
+            Discard(id) => return later(tasks().discard(*id), cancelled),
         }
         Box::new(|| Ok(Answer::Nothing))
     }

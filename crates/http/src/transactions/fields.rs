@@ -181,7 +181,7 @@ impl Fields<'_> {
         })
     }
 
-    fn get(&self, name: &str) -> Parsed<&Any> {
+    pub(super) fn get(&self, name: &str) -> Parsed<&Any> {
         let found = self.0.iter().find(|(field, _)| *field == name);
         found.map(|(_, json)| *json).ok_or_else(|| format!("the field \"{name}\" is missing: add it"))
     }

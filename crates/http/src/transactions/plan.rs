@@ -55,6 +55,11 @@ impl Place {
     pub(crate) fn completes_task(&self) -> bool {
         matches!(self.kind, Kind::TakenTasks)
     }
+
+    /// Returns whether the part requires that the caller still holds a task.
+    pub(crate) fn needs_task(&self) -> bool {
+        self.completes_task() || self.operation == "tasks step"
+    }
 }
 
 impl fmt::Display for Place {
@@ -148,7 +153,7 @@ impl Plan {
 fn refuse_repeated_tasks(effects: &[(Place, Effect)]) -> Parsed<()> {
     let mut completed = BTreeSet::new();
     for (place, effect) in effects {
-        if let Effect::TaskDone(token) = effect
+        if let Effect::TaskDone(token, _) = effect
             && !completed.insert((&place.path, token))
         {
             return Err(format!(

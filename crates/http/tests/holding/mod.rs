@@ -11,6 +11,7 @@ mod sessions;
 mod shards;
 mod shared_sessions;
 mod stalls;
+mod steps;
 mod takes;
 
 use std::time::Duration;

@@ -2,6 +2,7 @@
 
 mod schema;
 
+use atomix::queue::StepRefusal;
 use atomix::resource::encoding::Any;
 use atomix::resource::idempotency::{Finding, KeyedRequest};
 use atomix::{Transaction, TransactionError};
@@ -20,7 +21,7 @@ use self::schema::TransactionBody;
 use crate::callers::{Caller, Client};
 use crate::fences::{FenceHeader, Fences, not_held};
 use crate::gateway::Routes;
-use crate::problem::{Code, Problem, Reason, Result};
+use crate::problem::{Code, Problem, Reason, Result, step_refusal};
 use crate::request::NoParams;
 use crate::request::idempotency::{Writes, is_replay};
 use crate::request::json::{Data, Json};
@@ -71,7 +72,8 @@ struct Run<'a> {
 /// `token_text` that you received with the task.
 ///
 /// `tasks done` counts as two operations, needs no session, and only works for a task that was taken over
-/// HTTP.
+/// HTTP. Similarly, `tasks step` stores the output of a step that you have begun, so that the transaction's
+/// writes take effect exactly once.
 #[utoipa::path(post, path = "/v1/transactions", tag = "transactions", params(FenceHeader),
     request_body = TransactionBody, responses(
     (status = 200, description = "The transaction was committed", body = TransactionResult,
@@ -80,8 +82,8 @@ struct Run<'a> {
             lower one, and no others"))),
     (status = 409, description = "An operation was rejected, a guard in `Atomix-Fence` is \
         no longer held, or a write with a version condition needs `tagged=true` to keep the stored types"),
-    (status = 412, description = "A condition wasn't met, or the task in `tasks done` is no longer held. \
-        `unmet` identifies the part of the transaction that failed, such as `if[0]`"),
+    (status = 412, description = "A condition wasn't met, or the task in `tasks done` or `tasks step` is no \
+        longer held. `unmet` identifies the part of the transaction that failed, such as `if[0]`"),
 ))]
 async fn run_transaction(
     caller: Caller,
@@ -95,7 +97,7 @@ async fn run_transaction(
     let response = match (Run { plan: &plan, fences, keyed }).until_decided(&caller).await {
         Ok(Outcome::Done(report)) => done(&report, keyed),
         Ok(Outcome::Unmet(place)) => {
-            let cause = if place.completes_task() {
+            let cause = if place.needs_task() {
                 "refers to a task that you no longer hold, or uses a `token` that was rounded (send the \
                  `token_text` that you received with the task)"
             } else {
@@ -176,6 +178,7 @@ impl<'a> Run<'a> {
             let problem = match error {
                 TransactionError::Unmet(_) => return Ok(Outcome::Unmet(place)),
                 TransactionError::Refused(..) if place.completes_task() => return Ok(Outcome::Unmet(place)),
+                _ if step_refusal(&error) == Some(StepRefusal::Lost) => return Ok(Outcome::Unmet(place)),
                 TransactionError::Conflict(_) if Instant::now() < give_up => continue,
                 TransactionError::Conflict(_) => Problem::new(
                     Code::Contended,

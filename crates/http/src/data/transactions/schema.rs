@@ -9,6 +9,22 @@ use utoipa::{PartialSchema, ToSchema};
 
 use crate::transactions::{Form, forms};
 
+/// The fields that no operation requires.
+const OPTIONAL: &[&str] = &[
+    "ttl",
+    "keep_ttl",
+    "renew",
+    "delay",
+    "priority",
+    "prefix",
+    "rerun",
+    "group",
+    "headers",
+    "keep_result",
+    "result",
+    "dropped",
+];
+
 /// A marker type that provides the OpenAPI schema of the request body.
 pub(super) struct TransactionBody;
 
@@ -47,11 +63,9 @@ fn part(form: &Form) -> ObjectBuilder {
     part = part.property("path", path).required("path");
     for name in form.fields.iter().copied() {
         part = part.property(name, field(form.name, name));
-        let names_a_task = form.name.starts_with("tasks") && ["key", "id"].contains(&name);
-        if !names_a_task
-            && !["ttl", "keep_ttl", "renew", "delay", "priority", "prefix", "rerun", "group", "headers"]
-                .contains(&name)
-        {
+        let may_name_a_task = form.name.starts_with("tasks") && form.fields.contains(&"key");
+        let is_optional = OPTIONAL.contains(&name) || (may_name_a_task && ["key", "id"].contains(&name));
+        if !is_optional {
             part = part.required(name);
         }
     }
@@ -70,10 +84,14 @@ fn field(operation: &str, name: &str) -> ObjectBuilder {
         "id" => integer().description(Some("The task's ID, as a number or a string.")),
         "version" | "token" | "priority" => integer(),
         "value" if operation.starts_with("long") => integer(),
-        "ttl" | "delay" => {
+        "ttl" | "delay" | "keep_result" => {
             of_type(Type::String).pattern(Some("^ *[0-9]+ *(ms|s|m|h|d) *$")).examples(["30s"])
         }
         "prefix" => of_type(Type::String),
+        "name" => of_type(Type::String).min_length(Some(1)),
+        "dropped" => of_type(Type::String)
+            .enum_values(Some(["too-large", "unencodable"]))
+            .description(Some("Why you can't send the `result` that the handler returned.")),
         "keep_ttl" => of_type(Type::Boolean).description(Some(
             "Keeps the expiration time of an existing value, in which case `ttl` only applies to a new one.",
         )),

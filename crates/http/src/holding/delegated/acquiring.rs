@@ -158,7 +158,13 @@ impl Polling<'_> {
 
     async fn ask(&self, poll: Poll) -> Result<(Request, Reply)> {
         let wait = if poll.wait_ms == 0 { Wait::No } else { Wait::Forever };
-        let (request, reply) = self.send(Request::of(self.path, self.wanted, wait)?, poll).await?;
+        let sent = self.send(Request::of(self.path, self.wanted, wait)?, poll).await;
+        let (request, reply) = match (sent, self.wanted.before_upgrade()) {
+            (Err(problem), Some(older)) if problem.code == Code::NeedsUpgrade => {
+                self.send(Request::of(self.path, &older, wait)?, poll).await?
+            }
+            (sent, _) => sent?,
+        };
         if let Answer::NotOpened(refusal) = &reply.answer
             && let ResourceError::WrongKind { found, .. } = open_error(refusal.clone(), "", "")
             && let Some(legacy) = Request::legacy(self.path, self.wanted, wait, &found)

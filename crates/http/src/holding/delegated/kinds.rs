@@ -11,12 +11,12 @@ use atomix::coordination::{GroupError, LockError};
 use atomix::queue::op::{self as queue, Assignment, Reader, Retry};
 use atomix::queue::{Queue, QueueError, Returned};
 use atomix::resource::delegation::{Ask, Call, Loss, Name, Promise, REQUEST, digest, reply_of};
-use atomix::resource::encoding::{Any, decode_postcard, encode_value};
+use atomix::resource::encoding::{Any, encode_value};
 use atomix::resource::grant::{Denied, Refusal, Verdict, Wait};
 use atomix::resource::{Bytes, Operation, Resource};
 use atomix::{FencingToken, ResourceError};
 
-use crate::holding::grant::{Cause, Ending, Grant, Kind, LostGrant, Wanted};
+use crate::holding::grant::{Cause, Ending, Grant, Kind, LostGrant, Skill, Wanted};
 use crate::json::TaskNumber;
 use crate::problem::{Code, Problem, Result};
 
@@ -115,8 +115,12 @@ impl Request {
                 take.ask.release = Call::of(&queue::Leave { request, because: Returned::Failed });
                 take
             }
-            Wanted::Task { .. } => {
-                let mut take = Request::taking(name, &queue::Claim { wait, reader: Reader::ANY });
+            Wanted::Task { skill, .. } => {
+                let (reader, undoes) = (Reader::ANY, *skill == Skill::Undoing);
+                let mut take = match skill {
+                    Skill::Plain => Request::taking(name, &queue::Claim { wait, reader }),
+                    _ => Request::taking(name, &queue::ClaimWith { wait, reader, undoes }),
+                };
                 take.ask.is_released_at_close = true;
                 take
             }
@@ -163,6 +167,10 @@ pub(super) fn report(ending: &Ending) -> Option<Call> {
         Ending::Release => None,
         Ending::Return => Some(Call::of(&queue::Leave { request: REQUEST, because: Returned::Cancelled })),
         Ending::Done => Some(Call::of(&queue::Done { request: REQUEST })),
+        Ending::Complete(Ok(result)) => Some(Call::of(&queue::Complete::new(REQUEST, result.clone()))),
+        Ending::Complete(dropped) => {
+            Some(Call::of(&queue::Complete { request: REQUEST, result: dropped.clone() }))
+        }
         Ending::Fail(error, retry) => {
             Some(Call::of(&queue::Fail { request: REQUEST, error: error.to_string(), retry: *retry }))
         }
@@ -209,9 +217,10 @@ pub(super) fn describe(kind: Kind, promise: &Promise) -> Result<Grant> {
         return super::shards::describe(grant, details);
     }
     if kind.is_taken() {
-        let Assignment { id, attempt, is_last, key, extras } =
-            decode_postcard(details).map_err(|error| Problem::new(Code::Unreadable, error))?;
+        let (Assignment { id, attempt, is_last, key, extras }, is_undo) =
+            Assignment::decode(details).map_err(|error| Problem::new(Code::Unreadable, error))?;
         grant.attempt = Some(attempt);
+        grant.is_undo = is_undo.then_some(true);
         if kind == Kind::Task {
             let headers = Some(BTreeMap::from_iter(extras.headers)).filter(|headers| !headers.is_empty());
             let (task, is_last_attempt) = (Some(TaskNumber(id.0)), Some(is_last));

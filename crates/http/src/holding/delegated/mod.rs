@@ -17,7 +17,7 @@ use atomix::queue::Queue;
 use atomix::queue::op::{Done, Extend};
 use atomix::resource::LocalTime;
 use atomix::resource::delegation::{
-    self, Action, Answer, Call, Command, Origin, Promise, REQUEST, Shortage, Terms, reply_of,
+    self, Action, Answer, Call, Command, Name, Origin, Promise, REQUEST, Shortage, Terms, reply_of,
 };
 use atomix::{Index, ResourceError, Session, SessionState};
 use tokio::time::timeout;
@@ -181,9 +181,9 @@ impl SessionRequest {
         number: u64,
         ending: &Ending,
     ) -> Result<(), Rejection> {
-        let (name, call) = (kinds::name(kind, path, None), kinds::report(ending));
+        let name = kinds::name(kind, path, None);
         let is_release = matches!(ending, Ending::Release | Ending::Return);
-        let problem = match self.send(path, Action::End { name, number, how: ending.code(), call }).await? {
+        let problem = match self.send_ending(path, number, ending, name).await? {
             Answer::Done => return Ok(()),
             Answer::Lost | Answer::Forgotten if is_release => return Ok(()),
             Answer::Forgotten => return Err(refusals::forgotten(number)),
@@ -201,6 +201,20 @@ impl SessionRequest {
             _ => unexpected(),
         };
         Err(problem.into())
+    }
+
+    /// Sends a release or a report. If the cluster rejects a task's result, completes the task without it,
+    /// because the task would otherwise run again.
+    async fn send_ending(&self, path: &str, number: u64, ending: &Ending, name: Name) -> Result<Answer> {
+        let mut simpler = None;
+        loop {
+            let ending = simpler.as_ref().unwrap_or(ending);
+            let (how, call) = (ending.code(), kinds::report(ending));
+            match self.send(path, Action::End { name: name.clone(), number, how, call }).await {
+                Err(problem) => simpler = Some(ending.without_result(problem.code).ok_or(problem)?),
+                answer => return answer,
+            }
+        }
     }
 
     /// Tells a task queue that this session takes no more tasks.
