@@ -9,6 +9,7 @@ const WITHOUT_TEXT: &str = "set add, set remove, set contains, value clear, long
     lock run, election run, shards run, shards remove, group join, group remove, semaphore run, semaphore set, barrier wait, \
     latch count-down, latch wait, tasks run, tasks work, tasks schedule, tasks cancel, tasks abort, \
     tasks run-now, tasks revive, tasks discard, tasks pause, tasks resume, tasks forget-schedule, \
+    tasks cancel-group, tasks skip-undo, tasks remove-undo-handler, tasks sleep, \
     rate-limiter reset, delete, export";
 
 /// A display order that puts `--output` after the other options in the help.

@@ -72,9 +72,12 @@ Operations for "then":
   queue push        value
   queue pop
   topic publish     value
-  tasks submit      value, [delay], [priority], [key], [rerun], [group], [headers]
+  tasks submit      value, [delay], [priority], [key], [rerun], [group], [headers], [keep_result]
   tasks cancel      id or key
-  tasks done        token (only for a task that was taken through the HTTP API)
+  tasks abort       id or key
+  tasks discard     id
+  tasks done        token, [result] or [dropped] (only for a task that was taken through the HTTP API)
+  tasks step        token, name, value (only inside `atomix tasks step`, or for a step begun over HTTP)
 
 Keys and values are JSON, so 5 is a number and "5" is a string. Other atomix commands store keys and
 values as strings unless you run them with --json.
@@ -100,7 +103,7 @@ Fields of the results:
   long add                value, which is the new total
   topic publish           subscriptions
   tasks submit            id, added, and in JSON also id_text
-  tasks cancel            removed
+  other tasks operations  removed (only cancel, abort and discard)
 
 Exits with 10 if a condition isn't met, and with 1 if the cluster rejects an operation. In both
 cases, nothing is changed."#)]

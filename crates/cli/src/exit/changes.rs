@@ -41,7 +41,14 @@ fn changes(command: &Command) -> bool {
         Command::Queue(queue) => !matches!(queue, Queue::Peek(_) | Queue::Status(_) | Queue::Watch { .. }),
         Command::Tasks(tasks) => !matches!(
             tasks,
-            Tasks::Dead { .. } | Tasks::List(_) | Tasks::Show { .. } | Tasks::Status(_) | Tasks::Schedules(_)
+            Tasks::Dead { .. }
+                | Tasks::List(_)
+                | Tasks::Show { .. }
+                | Tasks::Status(_)
+                | Tasks::Schedules(_)
+                | Tasks::Result(_)
+                | Tasks::Follow(_)
+                | Tasks::History(_)
         ),
         Command::Group(group) => !matches!(group, Group::List(_) | Group::Watch(_)),
         Command::Latch(latch) => !matches!(latch, Latch::Wait { .. } | Latch::Status(_)),

@@ -1,6 +1,7 @@
 //! Arguments of `atomix tasks`.
 
 mod options;
+mod steps;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use std::time::Duration;
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 
 pub(crate) use self::options::*;
+pub(crate) use self::steps::{InHandler, NamedStep};
 use super::values::duration;
 use super::{At, ResourceQuery, ValueAt, WaitLimit};
 
@@ -61,7 +63,8 @@ An attempt fails without running your command if the task contains a zero byte o
 
 If your command exits with 0, the task is complete. Otherwise, the attempt has failed, and the queue
 retries the task after its backoff. If this process loses the task, for example because its session
-expires, your command is stopped and `tasks run` exits with 5.
+expires, your command is stopped and `tasks run` exits with 5. Your command can call `atomix tasks
+step`, `sleep`, `progress` and `return`.
 
 After SIGTERM, your command is allowed to finish, and its result counts. If a second signal arrives
 or --stop-timeout passes, the command is stopped, and the task returns to the queue without using up
@@ -104,11 +107,23 @@ least --stop-timeout plus --grace plus two seconds.")]
         /// Maximum number of commands to run at the same time
         #[arg(long, value_name = "NUMBER", default_value = "1", value_parser = clap::value_parser!(u16).range(1..=1_024))]
         concurrency: u16,
+        /// Shell command that undoes the work of each task that dies, or that is canceled after it began a
+        /// step. It can read the steps with `atomix tasks history`, and is retried until it exits with 0
+        #[arg(long, value_name = "COMMAND", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        undo: Option<String>,
         #[command(flatten)]
         handler: Handler,
         #[command(flatten)]
         settings: TaskSettings,
     },
+    #[command(flatten)]
+    InHandler(InHandler),
+    /// Waits for a task and prints its result, or exits with 1 if the task failed or its result wasn't kept
+    Result(TaskQuery),
+    /// Prints a task's state, attempts, progress and last error each time that they change, until it finishes
+    Follow(TaskQuery),
+    /// Shows the steps that a task has begun, with their outputs
+    History(TaskQuery),
     /// Shows a queue's task counts, settings, workers and schedules
     #[command(after_help = "\
 Example:
@@ -161,6 +176,14 @@ missing or appear twice.")]
     },
     /// Removes a waiting task, or exits with 1 if the task is in progress, is dead or doesn't exist
     Cancel(ChosenTask),
+    /// Removes all waiting tasks of a group, and prints how many there were
+    CancelGroup {
+        #[command(flatten)]
+        at: At,
+        /// Name of the group
+        #[arg(value_parser = atomix_http::transactions::task_key)]
+        group: String,
+    },
     /// Cancels a task even if it is in progress, or exits with 1 if the task is dead or doesn't exist
     #[command(after_help = "\
 Example:
@@ -198,6 +221,15 @@ to read and includes the errors, use `atomix tasks list --state dead`.")]
     Revive(DeadTasks),
     /// Permanently removes one or all dead tasks
     Discard(DeadTasks),
+    /// Gives up undoing a task, for example after you have undone its work by hand
+    SkipUndo {
+        #[command(flatten)]
+        at: At,
+        /// ID of the task, as shown by `atomix tasks dead`
+        id: u64,
+    },
+    /// Tells a queue that its workers no longer have an undo handler. Stop the ones that do first
+    RemoveUndoHandler(At),
     /// Stops delivering tasks to workers. Running tasks continue, and clients can still submit new ones
     Pause {
         #[command(flatten)]
@@ -281,6 +313,9 @@ pub(crate) struct Submit {
     /// with 1 if the task didn't succeed
     #[arg(long, conflicts_with_all = ["lines", "unique", "long"])]
     pub(crate) outcome: bool,
+    /// Keep the task's result for `atomix tasks result`, for this long after the task finishes
+    #[arg(long, value_name = "DURATION", value_parser = positive_duration)]
+    pub(crate) keep_result: Option<Duration>,
     #[command(flatten)]
     pub(crate) options: Submission,
     #[command(flatten)]
@@ -324,6 +359,15 @@ pub(crate) struct ChosenTask {
     /// progress
     #[arg(long, conflicts_with = "id")]
     pub(crate) key: Option<String>,
+}
+
+/// Arguments of a command that prints something about one task.
+#[derive(Debug, Args)]
+pub(crate) struct TaskQuery {
+    #[command(flatten)]
+    pub(crate) look: ResourceQuery,
+    /// ID of the task, as printed by `atomix tasks submit --long`
+    pub(crate) id: u64,
 }
 
 /// Arguments that select either one dead task or all of them.

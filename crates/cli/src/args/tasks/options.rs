@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use atomix::collections::queue::QueueSettings;
+use atomix::collections::queue::op::GROUP_CONCURRENCY;
 use atomix_http::transactions::task_key;
 use clap::Args;
 
@@ -39,6 +40,13 @@ pub(crate) struct TaskSettings {
     /// `none` for no limit [default: none]
     #[arg(long, value_name = "NUMBER/PERIOD", value_parser = |text: &str| bound(text, rate_limit))]
     pub(crate) rate_limit: Option<Bound<(u32, Duration)>>,
+    /// Maximum number of tasks of one group that can run at the same time. With more than one, they can finish
+    /// in any order [default: 1]
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..=i64::from(GROUP_CONCURRENCY)))]
+    pub(crate) group_concurrency: Option<u32>,
+    /// How long to keep the result of every task [default: 0s]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub(crate) keep_results: Option<Duration>,
 }
 
 /// Options for a newly submitted task.
@@ -57,8 +65,8 @@ pub(crate) struct Submission {
     /// it is waiting, give it this value, the earlier due time and the higher priority
     #[arg(long)]
     pub(crate) rerun: bool,
-    /// Task group. Tasks in the same group run one at a time, in the order in which they were submitted.
-    /// Different groups take turns
+    /// Task group. By default, tasks in the same group run one at a time, in the order in which they were
+    /// submitted. Different groups take turns
     #[arg(long, value_name = "NAME", value_parser = task_key)]
     pub(crate) group: Option<String>,
     /// Header to pass to the worker, such as a trace context. Can be repeated

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use atomix::Index;
-use atomix::collections::queue::TaskState;
+use atomix::collections::queue::{Outcome, TaskState, TaskStatus};
 
 use super::AnyTasks;
 use super::forms::Task;
@@ -70,6 +70,12 @@ pub(super) async fn cancel(chosen: &ChosenTask) -> Result {
     change(chosen, cancel, explain).await
 }
 
+/// Runs `atomix tasks cancel-group`.
+pub(super) async fn cancel_group(at: &At, group: &str) -> Result {
+    say!("{}", at.find(async |tasks: AnyTasks| Ok(tasks.cancel_group(group).await?)).await?);
+    Ok(())
+}
+
 /// Runs `atomix tasks abort`.
 pub(super) async fn abort(chosen: &ChosenTask) -> Result {
     let abort = async |tasks: &AnyTasks| match &chosen.key {
@@ -114,8 +120,14 @@ pub(super) async fn revive(DeadTasks { at, id, .. }: &DeadTasks) -> Result {
         if tasks.revive(Index(*id)).await? {
             return Ok(true);
         }
-        // Look up the task's deduplication key to explain the rejection.
+        // Look up the task to explain the rejection.
         let dead = tasks.get(Index(*id)).await?.filter(|task| task.state == TaskState::Dead);
+        let status = tasks.status(Index(*id)).await.ok().flatten();
+        if let Some(TaskStatus { undo: Some(undo), outcome, .. }) = status
+            && (undo.attempts > 0 || undo.is_done || outcome != Some(Outcome::Dead))
+        {
+            bail!("task {id} can't be revived, because it was handed to the undo handler: submit a new task");
+        }
         let Some(key) = dead.and_then(|task| task.key) else { return Ok(false) };
         let holder = tasks.get_by_key(&key).await.ok().flatten();
         let holder = holder.map_or("another task".into(), |task| format!("task {}", task.id));
@@ -141,7 +153,19 @@ pub(super) async fn discard(DeadTasks { at, id, .. }: &DeadTasks) -> Result {
         return Ok(());
     };
     let is_there = at.find(async |tasks: AnyTasks| Ok(tasks.discard(Index(*id)).await?)).await?;
-    ensure(is_there, format!("{} has no dead task {id}", at.path))
+    ensure(is_there, format!("{} has no dead task {id}, or it still needs undoing", at.path))
+}
+
+/// Runs `atomix tasks skip-undo`.
+pub(super) async fn skip_undo(at: &At, id: u64) -> Result {
+    let is_there = at.find(async |tasks: AnyTasks| Ok(tasks.skip_undo(Index(id)).await?)).await?;
+    ensure(is_there, format!("{} has no task {id} that needs undoing", at.path))
+}
+
+/// Runs `atomix tasks remove-undo-handler`.
+pub(super) async fn remove_undo_handler(at: &At) -> Result {
+    let had_one = at.find(async |tasks: AnyTasks| Ok(tasks.remove_undo_handler().await?)).await?;
+    ensure(had_one, format!("{} has no undo handler", at.path))
 }
 
 /// Runs `atomix tasks pause`. Doesn't create the queue, so that a mistyped path can't look like a success.

@@ -4,8 +4,10 @@
 //! |---|---|
 //! | `submit`, `input` | `submit`, and the lines of its file |
 //! | `worker` | `run` and `work` |
+//! | `steps`, `report` | `step`, `sleep`, `progress` and `return`; how they reach their worker |
+//! | `results` | `result`, `follow` and `history` |
 //! | `list`, `forms` | `list`, `show`, `dead` and `status`; how tasks and times are printed |
-//! | `manage` | `cancel`, `abort`, `run-now`, `revive`, `discard`, `pause` and `resume` |
+//! | `manage` | the subcommands that cancel, revive and pause tasks |
 //! | `settings` | `configure`, and opening a queue with settings |
 //! | `schedule` | `schedule`, `schedules` and `forget-schedule` |
 
@@ -15,8 +17,11 @@ pub(crate) mod forms;
 pub(crate) mod input;
 mod list;
 mod manage;
+mod report;
+mod results;
 mod schedule;
 mod settings;
+mod steps;
 mod submit;
 mod worker;
 
@@ -34,9 +39,16 @@ pub(crate) async fn run(args: Tasks) -> Result<u8> {
         Tasks::Run { at, wait, handler, settings } => {
             return worker::run_one(&at, &wait, &handler, &settings).await;
         }
-        Tasks::Work { at, concurrency, handler, settings } => {
-            worker::work(&at, concurrency.into(), &handler, &settings).await?;
+        Tasks::Work { at, concurrency, undo, handler, settings } => {
+            worker::work(&at, concurrency.into(), &handler, undo.as_deref(), &settings).await?;
         }
+        Tasks::InHandler(args) => return steps::run(&args).await,
+        Tasks::Result(task) => results::result(&task).await?,
+        Tasks::Follow(task) => results::follow(&task).await?,
+        Tasks::History(task) => results::history(&task).await?,
+        Tasks::CancelGroup { at, group } => manage::cancel_group(&at, &group).await?,
+        Tasks::SkipUndo { at, id } => manage::skip_undo(&at, id).await?,
+        Tasks::RemoveUndoHandler(at) => manage::remove_undo_handler(&at).await?,
         Tasks::Submit(args) => submit::run(&args).await?,
         Tasks::Status(look) => list::status(&look).await?,
         Tasks::List(args) => list::run(&args).await?,

@@ -142,6 +142,12 @@ fn changed(found: QueueSettings, given: &TaskSettings) -> QueueSettings {
     if let Some((tasks, period)) = given.rate_limit.unwrap_or(found.get_rate_limit()) {
         settings = settings.rate_limit(tasks, period);
     }
+    if let Some(tasks) = given.group_concurrency.or(found.get_group_concurrency()) {
+        settings = settings.group_concurrency(tasks);
+    }
+    if let Some(time) = given.keep_results.or(found.get_keep_results()) {
+        settings = settings.keep_results(time);
+    }
     settings
 }
 
@@ -156,12 +162,16 @@ pub(super) fn as_text(settings: &QueueSettings) -> String {
         ("capacity", settings.get_capacity().map(|capacity| capacity.to_string())),
         ("rate-limit", settings.get_rate_limit().map(|(tasks, period)| format!("{tasks}/{}", exact(period)))),
     ];
-    lines.map(|(name, value)| format!("{name:12}{}", value.as_deref().unwrap_or("none"))).join("\n")
+    let mut lines =
+        Vec::from(lines.map(|(name, value)| format!("{name:12}{}", value.as_deref().unwrap_or("none"))));
+    lines.extend(settings.get_group_concurrency().map(|tasks| format!("group-concurrency {tasks}")));
+    lines.extend(settings.get_keep_results().map(|time| format!("keep-results {}", exact(time))));
+    lines.join("\n")
 }
 
 pub(super) fn as_json(settings: &QueueSettings) -> Value {
     let (first, longest) = settings.get_backoff();
-    json!({
+    let mut json = json!({
         "attempts": settings.get_attempts(),
         "patience_ms": settings.get_patience().map(milliseconds),
         "time_limit_ms": settings.get_time_limit().map(milliseconds),
@@ -169,5 +179,12 @@ pub(super) fn as_json(settings: &QueueSettings) -> Value {
         "backoff_longest_ms": milliseconds(longest),
         "capacity": settings.get_capacity().map(|capacity| capacity.min(MAX_EXACT)),
         "rate_limit": settings.get_rate_limit().map(|(tasks, period)| json!({ "tasks": tasks, "period_ms": milliseconds(period) })),
-    })
+    });
+    if let Some(tasks) = settings.get_group_concurrency() {
+        json["group_concurrency"] = tasks.into();
+    }
+    if let Some(time) = settings.get_keep_results() {
+        json["keep_results_ms"] = milliseconds(time).into();
+    }
+    json
 }

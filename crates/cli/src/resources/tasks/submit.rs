@@ -47,6 +47,12 @@ impl Submission {
     }
 }
 
+impl Submit {
+    fn task_options(&self) -> TaskOptions {
+        self.keep_result.into_iter().fold(self.options.for_task(), TaskOptions::keep_result)
+    }
+}
+
 pub(super) async fn run(args: &Submit) -> Result {
     let ValueAt { at, value, json, .. } = &args.value;
     args.options.check(args.unique)?;
@@ -61,22 +67,26 @@ pub(super) async fn submit_one(atomix: &Atomix, args: &Submit, task: &Any) -> Re
     let ValueAt { at, output, .. } = &args.value;
     let tasks = settings::open(atomix, &at.path, &args.settings).await?;
     if args.outcome {
-        return announced(atomix, &at.path, await_outcome(&tasks, task, &args.options, output.is_json()))
-            .await;
+        return announced(
+            atomix,
+            &at.path,
+            await_outcome(&tasks, task, args.task_options(), output.is_json()),
+        )
+        .await;
     }
     // Use the plain operation when possible, because servers of every version support it.
-    if !args.long && args.options == Submission::default() {
+    if !args.long && args.keep_result.is_none() && args.options == Submission::default() {
         return Ok(tasks.submit(task).await?);
     }
-    let submitted = tasks.submit_with(task, args.options.for_task()).await?;
+    let submitted = tasks.submit_with(task, args.task_options()).await?;
     if !args.long && !submitted.is_new {
         note(&format!("nothing was added: task {} has the same key", submitted.id));
     }
     print_ids(args, &[submitted])
 }
 
-async fn await_outcome(tasks: &AnyTasks, task: &Any, options: &Submission, is_json: bool) -> Result {
-    let outcome = tasks.submit_and_wait_with(task, options.for_task()).await?;
+async fn await_outcome(tasks: &AnyTasks, task: &Any, options: TaskOptions, is_json: bool) -> Result {
+    let outcome = tasks.submit_and_wait_with(task, options).await?;
     let text = match outcome {
         Outcome::Done => "done",
         Outcome::Dead => "dead",
@@ -175,7 +185,7 @@ fn task(args: &Submit, (number, line): (usize, &str)) -> Result<(Any, TaskOption
     }
     let in_line = |failure: Failure| Failure::new(Exit::Usage, format!("line {number}: {failure}"));
     let value = typed(line, args.value.json).map_err(in_line)?;
-    let options = args.options.for_task();
+    let options = args.task_options();
     Ok((value, if args.unique { options.key(line) } else { options }))
 }
 

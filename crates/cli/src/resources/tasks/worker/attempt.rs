@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::future::pending;
+use std::path::Path;
 use std::time::Duration;
 
 use atomix::QueueError;
@@ -13,13 +14,14 @@ use tokio::time::{sleep, timeout};
 
 use super::feedback::{Progress, Tail};
 use super::shutdown::Shutdown;
-use crate::args::{At, Handler};
+use crate::args::{self, At, Handler};
 use crate::exit::{Exit, Failure, Result, bail, failure};
 use crate::job::{self, Ending, Environment, Job, Status};
 use crate::output::durations::exact;
 use crate::output::stderr;
 use crate::output::text::shown;
 use crate::resources::tasks::forms::utc;
+use crate::resources::tasks::report::{self, Report};
 
 /// The maximum size of a task that can be passed to a command. Linux limits an environment variable,
 /// including its name, to 128 KiB.
@@ -39,6 +41,8 @@ pub(super) struct Attempts<'a> {
     pub(super) at: &'a At,
     pub(super) handler: &'a Handler,
     pub(super) grace: Duration,
+    /// The command that undoes a task.
+    pub(super) undo: Option<args::Job>,
     /// Whether this process makes only one attempt.
     is_alone: bool,
 }
@@ -78,8 +82,15 @@ impl<'a> Attempts<'a> {
             at,
             handler,
             grace: job::grace(handler.job.grace, handler.job.session_timeout)?,
+            undo: None,
             is_alone,
         })
+    }
+
+    /// Sets the shell command that undoes a task.
+    pub(super) fn undoing_with(self, undo: Option<&str>) -> Self {
+        let job = |undo| args::Job { command: ["sh", "-c", undo].map(Into::into).into(), ..self.handler.job };
+        Attempts { undo: undo.map(job), ..self }
     }
 
     /// Runs the command for a task and reports the result. If a process or file that the attempt needs can't
@@ -107,7 +118,8 @@ impl<'a> Attempts<'a> {
             }
             return Ok(lost("before the command was started: retry"));
         }
-        let (status, last_words) = match self.run(&task, text, &mut shutdown).await {
+        let report_file = Report::new_path();
+        let (status, last_words) = match self.run(&task, text, report_file.as_deref(), &mut shutdown).await {
             Err(failure) => {
                 self.report(task.give_back(), &shutdown).await;
                 return Err(failure);
@@ -125,7 +137,20 @@ impl<'a> Attempts<'a> {
             Ok((Ending::Interrupted, _)) => return Ok(self.interrupt(task, None, &shutdown).await),
             Ok((Ending::Exited(status), last_words)) => (status, last_words),
         };
-        Ok(self.conclude(task, status, &last_words, &shutdown).await)
+        let code = status.code;
+        let (failure, sequel) = match report_file.as_deref().and_then(Report::read) {
+            Some(Report::Result(result)) if code == 0 && !task.attempt().is_undo() => {
+                self.report(task.done_with(&result), &shutdown).await;
+                return Ok(End::Exited { code, error: None });
+            }
+            Some(Report::Sleep(ms)) => {
+                (queue::Failure::postpone(Duration::from_millis(ms), "sleeping"), None)
+            }
+            Some(Report::Dead(error)) => (queue::Failure::permanent(&error), Some(error)),
+            _ => return Ok(self.conclude(task, status, &last_words, &shutdown).await),
+        };
+        self.report(task.fail(failure), &shutdown).await;
+        Ok(End::Exited { code, error: sequel })
     }
 
     /// Runs the command. With `--keep-stderr`, also returns the end of its standard error.
@@ -133,6 +158,7 @@ impl<'a> Attempts<'a> {
         &self,
         task: &TakenTask<Any>,
         text: String,
+        report_file: Option<&Path>,
         shutdown: &mut Shutdown,
     ) -> Result<(Ending, String)> {
         let attempt = task.attempt();
@@ -141,12 +167,14 @@ impl<'a> Attempts<'a> {
             .map_err(|error| failure!("can't create the file for --extend: {error}; check TMPDIR"))?;
         let tail = self.handler.keep_stderr.then(Tail::new).transpose();
         let (tail, stderr) = tail.map_err(|error| job::unsupervised(&error))?.unzip();
-        let environment = variables(text, attempt.number(), Some(attempt), progress.as_ref());
+        let mut environment = variables(text, attempt.number(), Some(attempt), progress.as_ref());
+        environment.push((report::VARIABLE, report_file.map(|file| file.display().to_string())));
+        let command = self.undo.as_ref().filter(|_| attempt.is_undo()).unwrap_or(&self.handler.job);
         let job = Job {
             is_alone: self.is_alone,
             finishes_at_sigterm: true,
             stderr,
-            ..Job::new(self.at, &self.handler.job, self.grace, environment)
+            ..Job::new(self.at, command, self.grace, environment)
         };
         let extending = async {
             match &progress {
@@ -201,7 +229,7 @@ impl<'a> Attempts<'a> {
         }
         let exit = describe(code);
         let error = if last_words.is_empty() { exit.clone() } else { format!("{exit}: {last_words}") };
-        let (failure, sequel) = self.failure(code, error, task.attempt().is_last());
+        let (failure, sequel) = self.failure(code, error, task.attempt());
         self.report(task.fail(failure), shutdown).await;
         End::Exited { code, error: Some(format!("{exit}; {sequel}")) }
     }
@@ -223,11 +251,11 @@ impl<'a> Attempts<'a> {
     }
 
     /// Returns the failure to report for an exit code, and a description of what happens to the task next.
-    fn failure(&self, code: u8, error: String, is_last: bool) -> (queue::Failure, String) {
+    fn failure(&self, code: u8, error: String, attempt: &Attempt) -> (queue::Failure, String) {
         let delay = |rules: &[(u8, Duration)]| rules.iter().find(|rule| rule.0 == code).map(|rule| rule.1);
         if let Some(delay) = delay(&self.handler.postpone_on) {
             (queue::Failure::postpone(delay, error), format!("the task is postponed by {}", exact(delay)))
-        } else if self.handler.dead_on.contains(&code) {
+        } else if self.handler.dead_on.contains(&code) && !attempt.is_undo() {
             (queue::Failure::permanent(error), "the task is dead".into())
         } else {
             let (failure, wait) = match delay(&self.handler.retry_on) {
@@ -236,7 +264,7 @@ impl<'a> Attempts<'a> {
             };
             (
                 failure,
-                if is_last {
+                if attempt.is_last() {
                     "that was the last attempt".into()
                 } else {
                     format!("the task will be retried after {wait}")

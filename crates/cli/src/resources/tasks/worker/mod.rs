@@ -74,8 +74,14 @@ pub(super) async fn take(tasks: &AnyTasks, wait: &WaitLimit) -> Result<Option<Ta
 }
 
 /// Runs `atomix tasks work`.
-pub(super) async fn work(at: &At, concurrency: usize, handler: &Handler, given: &TaskSettings) -> Result {
-    let attempts = Attempts::new(at, handler, false)?;
+pub(super) async fn work(
+    at: &At,
+    concurrency: usize,
+    handler: &Handler,
+    undo: Option<&str>,
+    given: &TaskSettings,
+) -> Result {
+    let attempts = Attempts::new(at, handler, false)?.undoing_with(undo);
     // These signals are meant for the commands. Catch them here so that they don't kill an idle worker.
     let _caught = Signals::to(&[Signal::USR1, Signal::USR2])?;
     let shutdown = Shutdown::of_work(Signals::to_pass_on(at.cluster.exit_with_stdin)?, handler.stop_timeout);
@@ -141,7 +147,9 @@ impl Worker<'_> {
                 has_failed.notify_one();
             }
         };
-        tasks.worker().concurrency(self.concurrency).run_taken_until(stop, handler).await?;
+        let worker = tasks.worker().concurrency(self.concurrency);
+        let worker = if self.attempts.undo.is_some() { worker.undoing() } else { worker };
+        worker.run_taken_until(stop, handler).await?;
         failure.into_inner().map_or(Ok(()), Err)
     }
 
