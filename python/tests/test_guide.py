@@ -14,7 +14,7 @@ from atomix_client import Client
 from tests.support.pytest_project import run_pytest
 from tests.support.servers import ROOT, WAIT, Dev, read_line, running, until
 
-FILES = ["docs/guide/python.md", "README.md", "python/README.md"]
+FILES = ["docs/guide/python.md", "docs/guide/task-steps.md", "README.md", "python/README.md"]
 PAGES = "".join((ROOT / file).read_text() for file in FILES)
 PROGRAMS = dict(re.findall(r"<!-- program: (\w+) -->\n```python\n(.*?)```", PAGES, re.DOTALL))
 WHEELS = os.getenv("WHEELS", "")
@@ -151,6 +151,9 @@ def test_a_new_installation_runs_the_programs(
     start("once")
     until(lambda: (task := payments.get(payment.id)) is None or task.error)
     assert atomix.number("/revenue").get() == 5
+    start("orders")
+    assert start("order").communicate(timeout=WAIT)[0].endswith("done\nship receipt\n")
+    assert atomix.number("/shipped").get() == 1
     start("schedule")
     until(atomix.task_queue("/digests").schedules)
     assert not left

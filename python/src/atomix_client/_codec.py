@@ -16,11 +16,13 @@ if TYPE_CHECKING:
 
     K = TypeVar("K", default=str)
     V = TypeVar("V", default=Any)
+    R = TypeVar("R", default=Any)
 else:
     from typing import TypeVar
 
     K = TypeVar("K")
     V = TypeVar("V")
+    R = TypeVar("R")
 
 
 class Codec(Generic[V]):

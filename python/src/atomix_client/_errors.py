@@ -21,6 +21,7 @@ class AtomixError(Exception):
         """The HTTP API's error code, such as `"forbidden"`, or `None` if the error has no code."""
         self._is_shortage = code == "full"
         self._is_too_large = False
+        self._is_permanent = False
 
 
 class NotDone(AtomixError):
@@ -100,6 +101,16 @@ class Unknown(AtomixError):
 
 class ResultLost(AtomixError):
     """Raised when a write took effect but its result is unavailable. You should not repeat the write."""
+
+
+class NoResult(AtomixError):
+    """Raised when you ask for the result of a task that has none.
+
+    The message says why: the task is dead or was removed, or its result wasn't kept or couldn't be stored.
+    """
+
+    status: Any = None
+    """The task's `TaskStatus`, which has its ID, its outcome and its last error."""
 
 
 class Lost(AtomixError):

@@ -240,6 +240,14 @@ class QueueSettings:
     """The maximum number of tasks in the queue, counting those that are waiting, in progress or dead."""
     rate_limit: tuple[int, Duration] | None = None
     """A pair `(count, period)` that lets all workers together start at most `count` attempts per `period`."""
+    group_concurrency: int | None = None
+    """How many tasks of one group may run at the same time, from 1 (the default) to 1,000.
+
+    The oldest unfinished tasks of a group get these places, even while they are delayed, and can finish in
+    any order. Lowering the number never stops a running task. `None` leaves this setting unchanged.
+    """
+    keep_results: Duration | None = None
+    """How long the queue keeps the result of every task, zero by default. `None` leaves this unchanged."""
 
 
 class Retry(Exception):
@@ -279,6 +287,13 @@ class Dead(Exception):
 
     The task becomes dead even if it has attempts left, and runs again only if you call `TaskQueue.revive`.
     The queue records the exception's message as the task's error.
+    """
+
+
+class Sleeping(BaseException):
+    """The exception with which `Attempt.sleep` stops a handler, so that its worker can postpone the task.
+
+    It isn't a failure, so it doesn't derive from `Exception`. You shouldn't catch it.
     """
 
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-_USER_FIELDS = frozenset({"key", "value", "old", "data", "read", "then"})
+_USER_FIELDS = frozenset({"key", "value", "old", "data", "read", "then", "result", "progress", "output"})
 """The fields of a response that can contain tags."""
 
 

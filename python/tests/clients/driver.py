@@ -57,8 +57,8 @@ class Scope:
     def call(self, op: str, **arguments: Any) -> Any:
         return self.start(op, **arguments).result()
 
-    def finish(self, result: str = "done") -> None:
-        self.start("return", result=result)
+    def finish(self, result: str = "done", value: str | None = None) -> None:
+        self.start("return", result=result, value=value)
 
     def close(self) -> None:
         self._lines.close()

@@ -14,9 +14,10 @@ from .network import Network
 class Server:
     """One server with a data directory, which the clients under test can only reach through `network`."""
 
-    def __init__(self, stack: ExitStack, folder: Path) -> None:
+    def __init__(self, stack: ExitStack, folder: Path, flags: str = "") -> None:
         self._stack = stack
         self._folder = folder
+        self._flags = flags
         self.address, self._http = reserve_address(stack), reserve_address(stack)
         self.network = stack.enter_context(closing(Network()))
         # Native clients dial the address that a server advertises, so that must be the proxy's.
@@ -38,7 +39,7 @@ class Server:
 
     def _start(self) -> subprocess.Popen[str]:
         line = f"serve --data-dir data --listen {self.address} --http {self._http}"
-        line += f" --advertise {self.proxied_address} --bootstrap {self.proxied_address}"
+        line += f" --advertise {self.proxied_address} --bootstrap {self.proxied_address} {self._flags}"
         with (self._folder / "server.log").open("a") as log:
             process = self._stack.enter_context(running(BINARY, *line.split(), cwd=self._folder, stderr=log))
         self.network.server_process = process.pid

@@ -252,6 +252,7 @@ class Request:
         if reply.reason == "queue-full":
             error._is_shortage = True
         error._is_too_large = reply.status in (413, 414, 431)
+        error._is_permanent = reply.reason == "permanent"
         return error
 
 

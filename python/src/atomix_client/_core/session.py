@@ -89,9 +89,9 @@ class Session:
         )
         if kind != "membership":
             request.headers["Idempotency-Key"] = take or holding.key
-        if kind == "task" and is_measuring():
-            # This asks how long the task has waited, which costs the server a read.
-            request.headers["Prefer"] = "timing"
+        if kind == "task":
+            # `timing` asks how long the task has waited, which costs the server a read.
+            request.headers["Prefer"] = "steps, timing" if is_measuring() else "steps"
         return request
 
     def polling_shards(self, path: str, version: str | None, wait: float) -> Request:

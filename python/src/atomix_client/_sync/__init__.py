@@ -19,7 +19,9 @@ from ._schedules import RunningSchedule
 from ._set import Set, SetWithin
 from ._shard_member import Shard, ShardMember
 from ._shards import Shards
-from ._tasks import TaskQueue, TaskQueueWithin
+from ._steps import Step, StepWithin
+from ._tasks import TaskQueue
+from ._tasks_within import TaskQueueWithin
 from ._topic import Topic, TopicWithin
 from ._transaction import Transaction
 from ._variables import Number, NumberWithin, Value, ValueWithin
@@ -55,6 +57,8 @@ __all__ = [
     "Shard",
     "ShardMember",
     "Shards",
+    "Step",
+    "StepWithin",
     "Taken",
     "TaskQueue",
     "TaskQueueWithin",

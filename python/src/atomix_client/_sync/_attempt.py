@@ -1,23 +1,27 @@
 # Generated from aio/_attempt.py by tools/generate.py. Don't edit.
 """A single run of a task, and the ways to report its result."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import cached_property
 from typing import Any, Generic
 
-from .._codec import Codec, V, decoded
+from .._codec import Codec, R, V, ValueType, codec_of, decoded
 from .._core.fan_out import HandlerScope
 from .._core.holding import Holding
 from .._core.loop import log
 from .._core.protection import check_outside_transaction
+from .._core.request import NO_BODY
+from .._encoding import plain
 from .._errors import AtomixError, NotDone
 from .._failure import describe
 from .._measuring import AttemptMeter
-from .._records import Dead, Postpone, Retry
+from .._records import Dead, Postpone, Retry, Sleeping
+from .._task_records import result_fields
 from .._time import Duration, milliseconds, now, seconds
-from . import _bridge
+from . import _bridge, _steps
 from ._grant import Guard
 from ._handle import Handle
+from ._steps import Step
 from ._transaction import Transaction, Within
 
 _POSTPONEMENT = 5.0
@@ -28,6 +32,13 @@ def _is_shortage(error: BaseException) -> bool:
     if isinstance(error, Retry | Dead):
         return False
     return any(isinstance(it, NotDone) and it._is_shortage for it in (error, error.__cause__))
+
+
+def _is_sleep(error: BaseException | None) -> bool:
+    """Returns whether the error is `Sleeping`, or a group of exceptions that contains it."""
+    if isinstance(error, Exception):
+        return False
+    return isinstance(error, Sleeping) or any(map(_is_sleep, getattr(error, "exceptions", ())))
 
 
 class Attempt(Guard, Generic[V]):
@@ -52,14 +63,18 @@ class Attempt(Guard, Generic[V]):
     submitter's span. It is the current span inside a handler, or inside the attempt's `with` block.
     """
 
-    def __init__(self, queue: Handle, codec: Codec[V]) -> None:
-        super().__init__(queue._link, Holding("task", queue.path))
+    def __init__(self, queue: Handle, codec: Codec[V], undoes: bool = False) -> None:
+        super().__init__(queue._link, Holding("task", queue.path, {"undo": undoes or None}))
         self._queue = queue
         self._codec = codec
         self._meter = AttemptMeter(queue.path)
         self._has_begun = False
         self._scope: HandlerScope | None = None
         self._is_postponed_for_space = False
+        self._result: object = None
+        """What the worker's handler returned."""
+        self._sleep_ms: int | None = None
+        """How long the task still has to sleep, once `sleep` has stopped the handler."""
         self.is_stopping = False
         """Whether the worker is shutting down and waiting for this handler to finish.
 
@@ -105,6 +120,52 @@ class Attempt(Guard, Generic[V]):
         """The metadata that was submitted with the task, such as a trace context."""
         return dict(self._holding.grant.get("headers", {}))
 
+    def step(self, name: str, work: Callable[[Step], object], type: ValueType[R] = None) -> R:
+        """Runs `work` and stores its output, or returns the output that an earlier attempt stored.
+
+        A retried handler starts from the top, and skips the steps that have finished. The code between steps
+        runs again, and doesn't have to be deterministic. If the worker fails before the output is stored,
+        `work` runs again, so it should pass `Step.key` to the service that it calls. To apply writes to
+        Atomix exactly once, commit them together with the output, through `Step.within`.
+
+        Args:
+            name: Identifies the step in all attempts. An attempt can use each name once, so add a counter to
+                it in a loop.
+            work: A function that receives a `Step` and returns the output, of up to 256 KiB.
+            type: The type of the output. Without one, you get the output as JSON data, even on the first run.
+
+        Raises:
+            Dead: The output can't be encoded or stored, or the task has too many steps. Let this error fail
+                the task, because a retry would only repeat the work.
+            Lost: You no longer own the task.
+            NotDone: This attempt has already used `name`, or the cluster doesn't support steps yet.
+            Undecodable: The stored output doesn't fit `type`. The work doesn't run again.
+        """
+        return _steps.run(self, name, work, codec_of(type))
+
+    def sleep(self, name: str, duration: Duration) -> None:
+        """Waits until `duration` after this step first began, without occupying the worker or an attempt.
+
+        If the time hasn't passed yet, this method stops the handler by raising `Sleeping`. The handler later
+        runs again from the top, and this method then returns, so the work before it belongs in steps. A
+        sleeping task keeps its key and its place in its group, and `TaskQueue.run_now` wakes it early.
+
+        If you got the attempt from `TaskQueue.take`, call this method inside the attempt's `with` block. See
+        `step` for `name` and the errors.
+        """
+        found = _steps.begin(self, name, milliseconds(seconds(duration)))
+        if found["state"] == "sleeping":
+            self._sleep_ms = found["delay_ms"]
+            self._check_awake()
+
+    def progress(self, value: object) -> None:
+        """Publishes a value of up to 4 KiB, which clients read with `TaskQueue.status` or `TaskQueue.follow`.
+
+        Raises:
+            Lost: You no longer own the task.
+        """
+        _steps.send(self, "progress", plain(value))
+
     def extend(self, by: Duration) -> None:
         """Extends the visibility timeout, so that you keep the task for the duration `by` from now.
 
@@ -123,8 +184,11 @@ class Attempt(Guard, Generic[V]):
         if self._scope:
             self._scope.note_extension(sent, seconds(by))
 
-    def done(self) -> None:
+    def done(self, result: object = None) -> None:
         """Completes the task, which removes it from the queue.
+
+        The queue keeps `result` if the submitter or the queue's settings ask for that. A result that can't be
+        converted to JSON or stored is dropped, and the task is still complete.
 
         Suppose that you tried to complete the task in a transaction, and the commit raised `Unknown`. In that
         case, this method releases the task instead. If the transaction did commit, releasing has no effect.
@@ -141,9 +205,12 @@ class Attempt(Guard, Generic[V]):
         if self._holding.is_completing:
             # If the transaction committed, the release has no effect. Otherwise, it prevents a late commit.
             self._give_back("canceled")
+        elif self._sleep_ms is not None:
+            with self._meter.reporting("postponed"):
+                self._call(self._grants.report(self._holding, "postpone", delay_ms=self._sleep_ms))
         else:
             with self._meter.reporting("done"):
-                self._call(self._grants.report(self._holding, "done"))
+                self._call(self._grants.report(self._holding, "done", result_fields(result) or NO_BODY))
 
     def fail(self, error: Exception | str) -> None:
         """Reports that this attempt failed.
@@ -206,12 +273,20 @@ class Attempt(Guard, Generic[V]):
         self._meter.enter()
         return self
 
-    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+    def __exit__(  # type: ignore[override]
+        self, kind: object, error: BaseException | None, traceback: object
+    ) -> bool | None:
+        is_asleep = self._sleep_ms is not None and _is_sleep(error)
         try:
-            super().__exit__(kind, error, traceback)
+            super().__exit__(kind, None if is_asleep else error, traceback)
         finally:
             if not self._holding.is_inherited:
                 self._meter.leave()
+        return is_asleep
+
+    def _check_awake(self) -> None:
+        if self._sleep_ms is not None:
+            raise Sleeping(f"task {self.id} of {self.path} is sleeping")
 
     def _give_back(self, result: str) -> None:
         if not self._holding.is_inherited:
@@ -222,7 +297,7 @@ class Attempt(Guard, Generic[V]):
         if self._holding.is_ended:
             return
         if error is None:
-            self.done()
+            self.done(self._result)
         elif self._holding.loss() or not isinstance(error, Exception):
             self._give_back("canceled")
         elif self._is_spared(error):
@@ -270,13 +345,13 @@ class AttemptWithin(Within):
         super().__init__(transaction, attempt._queue)
         self._attempt = attempt
 
-    def done(self) -> None:
-        """Completes the task when the transaction commits.
+    def done(self, result: object = None) -> None:
+        """Completes the task when the transaction commits. See `Attempt.done` for `result`.
 
         If you no longer own the task, the commit raises `Lost` and changes nothing. The transaction's writes
         therefore take effect exactly once for this task, even if its handler runs several times.
         """
         if self._attempt._holding.is_inherited:
             raise self._attempt._lost()
-        self._do("tasks done", token=self._attempt.token)
+        self._do("tasks done", token=self._attempt.token, **result_fields(result))
         self._transaction._attempts.append(self._attempt)

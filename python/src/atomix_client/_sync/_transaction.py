@@ -23,6 +23,7 @@ from .._core.request import Reply, Request
 from .._errors import AtomixError, Conflict, Fenced, Lost, NotDone, Unknown, Unmet
 from .._records import Deferred
 from .._tagged import dumps, tag, untag
+from .._task_records import without_result
 from .._time import Duration, limit
 from . import _bridge
 from ._grant import Guard, fence_of
@@ -128,10 +129,16 @@ class Transaction:
         try:
             return self._send(conditions)
         except NotDone as error:
-            if not (error._is_too_large and self._untraced):
+            if not (error._is_too_large or error.code == "malformed"):
                 raise
-        # Tracing must not make a transaction fail.
-        self._effects = [self._untraced.get(at, effect) for at, effect in enumerate(self._effects)]
+            # Neither tracing nor a task's result may make a transaction fail.
+            cause = "too-large" if error._is_too_large else "unencodable"
+            effects = [
+                without_result(self._untraced.get(at, it), cause) for at, it in enumerate(self._effects)
+            ]
+            if all(new is old for new, old in zip(effects, self._effects, strict=True)):
+                raise
+        self._effects = effects
         return self._send(conditions)
 
     def _send(self, conditions: list[Part]) -> int | None:

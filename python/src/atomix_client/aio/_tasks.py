@@ -1,26 +1,28 @@
 """Task queues."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping
-from typing import Any, Generic, Literal
+from functools import partial
+from typing import Any, Literal
 
-from .._codec import Codec, V, decoded
+from .._codec import Codec, R, V, ValueType, decoded
 from .._core.fan_out import HandlerScope, may_wait_for, note_submission, submitting
-from .._core.grants import POLL_TIME
 from .._core.guarding import obstacle_to_taking
-from .._core.job import STALLED, Job
 from .._core.link import Link
-from .._core.request import Poll, Reply, Request
-from .._errors import AtomixError, NotDone, ResultLost, Unavailable
+from .._core.request import Reply, Request
+from .._errors import AtomixError, NotDone, ResultLost
 from .._measuring import Submission
-from .._records import Deferred, Outcome, QueueSettings, Submitted, Task, TaskCounts
+from .._records import Outcome, QueueSettings, Submitted, Task, TaskCounts
 from .._signals import at_sigterm
+from .._task_records import TaskHistory
 from .._time import Duration, limit, milliseconds, moment, now, seconds
 from . import _bridge
 from ._attempt import Attempt
 from ._handle import Handle, find_guards, is_ok, nothing, write
+from ._outcomes import Following
 from ._schedules import Scheduling
 from ._task_options import task_options
-from ._transaction import Transaction, Within, timed
+from ._tasks_within import TaskQueueWithin
+from ._transaction import Transaction
 from ._worker import Worker
 
 
@@ -61,7 +63,7 @@ class _WaitForSpace:
         return handler.wait_ends(*self._limits[handler])
 
 
-class TaskQueue(Scheduling[V]):
+class TaskQueue(Scheduling[V], Following):
     """A handle to a task queue, which delivers background jobs to workers and retries those that fail.
 
     Get a handle with `Client.task_queue`. Producers add tasks with `submit`, and workers process them with
@@ -89,6 +91,7 @@ class TaskQueue(Scheduling[V]):
         group: str | None = None,
         headers: Mapping[str, str] | None = None,
         keep_outcome: bool = False,
+        keep_result: Duration | None = None,
     ) -> Submitted:
         """Adds a task to the queue.
 
@@ -110,11 +113,13 @@ class TaskQueue(Scheduling[V]):
                 runs after that one finishes. If a task with the key is still waiting, `rerun` replaces that
                 task's payload instead of adding a task, and keeps the earlier due time and the higher
                 priority.
-            group: The name of a task group. Tasks in the same group run one at a time, in the order in which
-                they were submitted.
+            group: The name of a task group. By default, the tasks in a group run one at a time, in the order
+                in which they were submitted.
             headers: Metadata for the handler. If your application uses OpenTelemetry, the client adds
                 `traceparent` and `tracestate`, unless you set one of them or the task would get too large.
             keep_outcome: Whether to record the task's outcome, so that any client can `wait` for it.
+            keep_result: How long to keep the handler's result after the task finishes, so that any client can
+                get it with `result`.
 
         Returns:
             The ID of the task, and whether the task is new or a duplicate.
@@ -125,6 +130,7 @@ class TaskQueue(Scheduling[V]):
         """
         query = {"delay_ms": milliseconds(delay), **task_options(priority, key, rerun, group, headers)}
         query["keep_outcome"] = keep_outcome or None
+        query["keep_result_ms"] = milliseconds(keep_result)
         data = self._codec.encode(task)
         with Submission(self.path, headers) as submission:
             traced = query | {"headers": submission.headers or None}
@@ -169,8 +175,7 @@ class TaskQueue(Scheduling[V]):
         unlimited. See `submit` for the other arguments. If the task is a duplicate of an existing task with
         the same `key`, this method waits for the existing task.
 
-        The outcome doesn't include the handler's return value. If you need a result, have the handler store
-        it in a map.
+        To get the handler's return value, or the error of a dead task, use `submit_for_result` instead.
 
         Raises:
             TimeoutError: The task didn't finish within `timeout`. It remains in the queue.
@@ -199,31 +204,40 @@ class TaskQueue(Scheduling[V]):
             raise TimeoutError(f"{name} didn't finish within {wait:g} s, and remains in the queue")
         return outcome
 
-    async def wait(self, id: int, timeout: Duration | None = None) -> Outcome | None:
-        """Waits for the task with the given `id` to finish, and returns its `Outcome`.
-
-        The task must have been submitted with `keep_outcome=True`. The queue keeps the outcome for at least
-        ten minutes, so you can also call this method after the task has finished.
-
-        Returns:
-            The outcome, or `None` if `timeout` elapsed first. By default, the wait is unlimited.
+    async def submit_for_result(
+        self,
+        task: V,
+        type: ValueType[R] = None,
+        *,
+        timeout: Duration | None = None,
+        keep_result: Duration = 600,
+        delay: Duration | None = None,
+        priority: int = 0,
+        key: str | None = None,
+        rerun: bool = False,
+        group: str | None = None,
+        headers: Mapping[str, str] | None = None,
+    ) -> R:
+        """Like `submit_and_wait`, but returns the result of the task's handler, converted to `type`.
 
         Raises:
-            NotDone: The queue isn't keeping an outcome for this task, or the cluster didn't respond in time.
+            NoResult: The task is dead or was removed, or its result couldn't be stored. The error's `status`
+                has the task's ID and its last error.
+            TimeoutError: The task didn't finish within `timeout`. It remains in the queue.
+            ResultLost: The task was submitted, but waiting for it failed.
         """
-        until = now() + seconds(timeout)
-        deadline = until + self._link.local.transport.overtime(seconds(timeout))
-        while True:
-            request = Poll("GET", f"tasks/outcome{self.path}", {"id": id}, wait=POLL_TIME, until=until)
-            sending = self._link.local.transport.send(request, deadline)
-            reply = await _bridge.run(Job(sending, deadline - now(), lambda: Unavailable(STALLED)))
-            outcome: Outcome | Literal["pending"] = reply.data["outcome"]
-            if outcome != "pending":
-                return outcome
-            if now() >= until:
-                return None
-            rest = self._link.local.transport.slots.rest(request, until)
-            await _bridge.run(Job(rest, until - now(), lambda: None))
+        wait = seconds(timeout)
+        options: dict[str, Any] = {"key": key, "rerun": rerun, "group": group, "headers": headers}
+        submitted = await self.submit(
+            task, delay=delay, priority=priority, keep_result=keep_result, **options
+        )
+        try:
+            return await self.result(submitted.id, type, wait)
+        except NotDone as error:
+            name = f"task {submitted.id} of {self.path}"
+            raise ResultLost(
+                f"{name} was submitted, but its result couldn't be retrieved: {error}", error.code
+            ) from error
 
     async def work(
         self,
@@ -231,13 +245,15 @@ class TaskQueue(Scheduling[V]):
         *,
         concurrency: int = 1,
         grace: Duration | None = None,
+        undo: Callable[[Attempt[V], TaskHistory], Awaitable[object]] | None = None,
     ) -> None:
         """Calls `handler` for each task in the queue until the process receives SIGTERM.
 
-        If the handler returns, the task is completed, and the return value is ignored. If the handler raises
-        an exception, the attempt fails, and the queue retries the task if it has attempts left. Raise `Retry`
-        to choose the delay, `Postpone` to run the task later without using up an attempt, or `Dead` to fail
-        the task permanently. If the handler calls `sys.exit`, the attempt fails and the worker stops.
+        If the handler returns, the task is completed, and the return value is its result (see
+        `Attempt.done`). If the handler raises an exception, the attempt fails, and the queue retries the task
+        if it has attempts left. Raise `Retry` to choose the delay, `Postpone` to run the task later without
+        using up an attempt, or `Dead` to fail the task permanently. If the handler calls `sys.exit`, the
+        attempt fails and the worker stops.
 
         On SIGTERM, the worker stops taking tasks, and this method returns once the running handlers finish.
         If the `grace` period elapses first, the unfinished tasks return to the queue without using up an
@@ -256,13 +272,18 @@ class TaskQueue(Scheduling[V]):
                 calls it in a thread, and the asyncio client runs it in an asyncio task.
             concurrency: The maximum number of tasks to process at the same time.
             grace: How long to wait for running handlers after SIGTERM. By default, the wait is unlimited.
+            undo: A function that undoes the work of a task that will never finish. It receives an `Attempt`
+                and the `TaskHistory`. From the worker's start, it runs at least once for every task that
+                dies, and for every task that is canceled or aborted after beginning a step. Its own failures
+                are retried without limit, and it can have steps with new names. Once it has started on a
+                task, that task can't be revived.
 
         Raises:
             AtomixError: Taking a task failed with an error that retrying can't fix, such as `Denied`.
             Lost: The worker was started under a guard that is now lost (see `Worker.run`).
             RuntimeError: This isn't the main thread, or all handlers are hung (see `Worker.run`).
         """
-        worker = self.worker(handler, concurrency=concurrency, grace=grace)
+        worker = self.worker(handler, concurrency=concurrency, grace=grace, undo=undo)
         with at_sigterm(worker.stop):
             await worker.run()
 
@@ -272,13 +293,15 @@ class TaskQueue(Scheduling[V]):
         *,
         concurrency: int = 1,
         grace: Duration | None = None,
+        undo: Callable[[Attempt[V], TaskHistory], Awaitable[object]] | None = None,
     ) -> Worker[V]:
         """Creates a `Worker` that you start with `Worker.run` and stop with `Worker.stop`.
 
         Use this method instead of `work` if your application manages its own shutdown. The arguments are the
         same, but the worker installs no signal handler, so it can run in any thread.
         """
-        return Worker(self._link, self.path, lambda: Attempt(self, self._codec), handler, concurrency, grace)
+        make = partial(Attempt, self, self._codec, undo is not None)
+        return Worker(self._link, self.path, make, handler, concurrency, grace, undo)
 
     @_bridge.runs_in_caller
     def take(self, timeout: Duration | None = None) -> Coroutine[Any, Any, Attempt[V] | None]:
@@ -367,6 +390,14 @@ class TaskQueue(Scheduling[V]):
         """
         return await self._manage("cancel", key=key)
 
+    async def cancel_group(self, group: str) -> int:
+        """Removes all waiting tasks of `group`, and returns how many there were. Running tasks continue.
+
+        If the client has to retry, the count leaves out the tasks that its first request removed.
+        """
+        request = Request("POST", f"tasks/cancel-group{self.path}", {"group": group})
+        return await write(self._link, request, lambda reply: int(reply.data["canceled"]))
+
     async def abort(self, id: int) -> bool:
         """Cancels the task with the given `id`, even if it is in progress. The task isn't retried.
 
@@ -403,14 +434,24 @@ class TaskQueue(Scheduling[V]):
         """Queues the dead task with the given `id` again, with a fresh set of attempts.
 
         Returns:
-            `True` if the task was revived. `False` if there is no such dead task, or if another task now has
-                its deduplication key.
+            `True` if the task was revived. `False` if there is no such dead task, if its undo handler has
+                started, or if another task now has its deduplication key.
         """
         return await self._manage("revive", id=id)
 
     async def discard(self, id: int) -> bool:
-        """Deletes the dead task with the given `id`, and returns whether there was such a task."""
+        """Deletes the dead task with the given `id` unless it needs undoing, and returns whether it did."""
         return await self._manage("discard", id=id)
+
+    async def skip_undo(self, id: int) -> bool:
+        """Gives up undoing the task with the given `id`, and returns whether it needed undoing."""
+        return await self._manage("skip-undo", id=id)
+
+    async def remove_undo_handler(self) -> bool:
+        """Tells the queue that its workers no longer have an undo handler. Returns whether it had one."""
+        return await write(
+            self._link, Request("DELETE", f"tasks/undo-handler{self.path}", accept=("not-found",)), is_ok
+        )
 
     async def pause(self) -> None:
         """Stops delivering tasks to all workers until `resume` is called.
@@ -441,7 +482,8 @@ class TaskQueue(Scheduling[V]):
         """Replaces all of the queue's settings, for every producer and worker.
 
         You can call this method while the queue is in use. Any field that you leave out of `settings` is
-        reset to its default. To change a single field, start from the result of the `settings` method.
+        reset to its default, except for `group_concurrency` and `keep_results`. To change a single field,
+        start from the result of the `settings` method.
 
         Raises:
             ValueError: `patience` or `time_limit` is zero. For no limit, use `None`.
@@ -456,6 +498,12 @@ class TaskQueue(Scheduling[V]):
             "capacity": settings.capacity,
             "rate_limit": rate and {"tasks": rate[0], "period_ms": milliseconds(rate[1])},
         }
+        # A 0.2.0 gateway rejects these fields even if they are null.
+        newer = {
+            "group_concurrency": settings.group_concurrency,
+            "keep_results_ms": milliseconds(settings.keep_results),
+        }
+        body |= {name: value for name, value in newer.items() if value is not None}
         await write(self._link, Request("PUT", f"tasks/settings{self.path}", body=body), nothing)
 
     async def settings(self) -> QueueSettings:
@@ -470,11 +518,13 @@ class TaskQueue(Scheduling[V]):
             backoff=(times["backoff_first_ms"], times["backoff_longest_ms"]),
             capacity=found.get("capacity"),
             rate_limit=rate and (rate["tasks"], rate["period_ms"] / 1000),
+            group_concurrency=found.get("group_concurrency"),
+            keep_results=times.get("keep_results_ms"),
         )
 
-    def within(self, transaction: Transaction) -> "TaskQueueWithin[V]":
+    def within(self, transaction: Transaction) -> TaskQueueWithin[V]:
         """Returns a handle that submits and cancels this queue's tasks as part of `transaction`."""
-        return TaskQueueWithin(transaction, self)
+        return TaskQueueWithin(transaction, self, self._codec)
 
     async def _manage(self, action: str, **query: object) -> bool:
         request = Request("POST", f"tasks/{action}{self.path}", query, accept=("not-found",))
@@ -485,57 +535,3 @@ class TaskQueue(Scheduling[V]):
         data = decoded(self._codec, found["data"], self.path)
         tick = moment(found.get("tick_ms"))
         return Task(int(found["id"]), data, tick=tick, **{name: found.get(name) for name in names})
-
-
-class TaskQueueWithin(Within, Generic[V]):
-    """A handle that submits and cancels tasks as part of a transaction. Get one with `TaskQueue.within`."""
-
-    def __init__(self, transaction: Transaction, handle: TaskQueue[V]) -> None:
-        super().__init__(transaction, handle)
-        self._codec = handle._codec
-
-    def submit(
-        self,
-        task: V,
-        *,
-        delay: Duration | None = None,
-        priority: int = 0,
-        key: str | None = None,
-        rerun: bool = False,
-        group: str | None = None,
-        headers: Mapping[str, str] | None = None,
-    ) -> Deferred[Submitted]:
-        """Adds a task to the queue when the transaction commits.
-
-        See `TaskQueue.submit` for the meaning of the arguments.
-
-        Returns:
-            A `Deferred` that provides the `Submitted` result after the commit.
-        """
-        fields = timed("delay", milliseconds(delay or None)) | task_options(
-            priority, key, rerun, group, headers
-        )
-        fields["value"] = self._codec.encode(task)
-        with Submission(self._path, headers) as submission:
-            result = self._defer(
-                "tasks submit", lambda row: Submitted(int(row["id"]), row["added"]), **fields
-            )
-            if submission.is_traced:
-                self._transaction._add_trace(submission.headers)
-        return result
-
-    def cancel(self, id: int) -> Deferred[bool]:
-        """Removes the waiting task with the given `id` when the transaction commits.
-
-        Returns:
-            A `Deferred` that tells you after the commit whether a task was removed.
-        """
-        return self._defer("tasks cancel", lambda row: bool(row["removed"]), id=id)
-
-    def cancel_by_key(self, key: str) -> Deferred[bool]:
-        """Removes the waiting task with the deduplication key `key` when the transaction commits.
-
-        Returns:
-            A `Deferred` that tells you after the commit whether a task was removed.
-        """
-        return self._defer("tasks cancel", lambda row: bool(row["removed"]), key=key)

@@ -15,6 +15,7 @@ from .._core.postponements import Postponements
 from .._core.scopes import contained
 from .._errors import Lost, NotDone
 from .._records import Dead, Postpone, Retry
+from .._task_records import TaskHistory, history_of
 from .._time import Duration, now, seconds
 from . import _bridge
 from ._attempt import Attempt
@@ -47,10 +48,12 @@ class Worker(Generic[V]):
         handler: Callable[[Attempt[V]], Awaitable[object]],
         concurrency: int,
         grace: Duration | None,
+        undo: Callable[[Attempt[V], TaskHistory], Awaitable[object]] | None,
     ) -> None:
-        _bridge.check_function(handler)
-        if inspect.isgeneratorfunction(handler) or inspect.isasyncgenfunction(handler):
-            raise TypeError(_GENERATOR)
+        for function in (handler,) if undo is None else (handler, undo):
+            _bridge.check_function(function)
+            if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+                raise TypeError(_GENERATOR)
         if not isinstance(concurrency, int) or concurrency < 1:
             raise ValueError(f"`concurrency` is {concurrency!r}, but must be an integer of at least 1")
         self._link = link
@@ -58,6 +61,7 @@ class Worker(Generic[V]):
         self._guards: list[GrantScope] = []
         self._make = make
         self._handler = handler
+        self._undo = undo
         self._concurrency = concurrency
         self._grace = seconds(grace)
         self._attempts: set[Attempt[V]] = set()
@@ -208,10 +212,14 @@ class Worker(Generic[V]):
     async def _call(self, attempt: Attempt[V]) -> None:
         attempt._begin()
         try:
-            result: object = self._handler(attempt)
+            undo = self._undo if attempt._holding.grant.get("is_undo") else None
+            if undo:
+                history = history_of(await attempt._queue._get("tasks/history", id=attempt.id))
+            result: object = undo(attempt, history) if undo else self._handler(attempt)
             if inspect.isgenerator(result) or inspect.isasyncgen(result):
                 raise TypeError(_GENERATOR)
-            await _bridge.result_of(result)
+            result = await _bridge.result_of(result)
+            attempt._result = None if undo else result
         except Exception:
             # If the worker's own guard caused the failure, the task must not use up an attempt.
             self._check_guards()

@@ -5,6 +5,7 @@ A command such as `atomix lock run` starts this script again as its program, whi
 
 import json
 import os
+import shlex
 import signal
 import subprocess
 import sys
@@ -37,8 +38,14 @@ class Adapter:
                 try:
                     scope.send({"ok": self.call(command, scope)})
                 except Failed as error:
+                    if command["op"] in ("step", "sleep"):
+                        return "fail"
                     scope.send({"error": str(error)})
-            return str(command["result"])
+        if command.get("value") is not None and greeting["scope"] == "step":
+            print(command["value"])
+        elif command.get("value") is not None:
+            self.run("tasks", "return", text=command["value"])
+        return str(command["result"])
 
     def call(self, command: Any, scope: Scope) -> object:
         match command["op"]:
@@ -62,6 +69,8 @@ class Adapter:
             case "work":
                 options = [f"--concurrency={command['concurrency']}", f"--dead-on={EXIT_CODES['dead']}"]
                 options.append(f"--postpone-on={EXIT_CODES['postpone']}=1ms")
+                if command.get("undo"):
+                    options.append(f"--undo=exec {shlex.join(self.program('undo'))}")
                 self.run("tasks", "work", f"{self.path}/tasks", *options, *self.job("task"))
             case "join":
                 options = [
@@ -72,11 +81,38 @@ class Adapter:
                 self.run("shards", "run", f"{self.path}/shards", *options, *self.job("shard"))
             case "await_loss" | "await_stop":
                 signal.pause()
+            case "step" | "sleep" | "progress" | "result" | "follow":
+                return self.call_task(command, scope)
             case "watch" | "subscribe" as stream:
                 getattr(self, stream)(scope)
             case _:
                 return self.call_resource(command)
         return None
+
+    def call_task(self, command: Any, scope: Scope) -> object:
+        tasks = f"{self.path}/tasks"
+        match command["op"]:
+            case "step":
+                program = self.program("step", command["name"])
+                return self.run("tasks", "step", tasks, command["name"], "--", *program).removesuffix("\n")
+            case "sleep":
+                self.run("tasks", "sleep", tasks, command["name"], f"{command['seconds']}s")
+            case "progress":
+                self.run("tasks", "progress", tasks, command["value"])
+            case "result":
+                return json.loads(self.run("tasks", "result", tasks, command["id"], "--json"))
+            case _:
+                for status in map(json.loads, self.follow("tasks", "follow", tasks, command["id"])):
+                    scope.send({"ok": [status["outcome"], status.get("progress")]})
+        return None
+
+    def undo(self) -> str:
+        line = ["tasks", "history", f"{self.path}/tasks", os.environ["ATOMIX_TASK_ID"], "--json"]
+        history = json.loads(self.run(*line))
+        steps = {step["name"]: step.get("output") for step in history["steps"] if not step["sleep"]}
+        return self.serve(
+            scope="undo", task=os.environ["ATOMIX_TASK"], outcome=history["outcome"], steps=steps
+        )
 
     def call_resource(self, command: Any) -> object:
         match command["op"]:
@@ -110,12 +146,14 @@ class Adapter:
             return False
         return True
 
-    def job(self, kind: str) -> list[str]:
-        program = [sys.executable, "-S", "-m", "tests.clients.adapters.cli", json.dumps(self.settings), kind]
-        return [f"--session-timeout={self.settings['session_timeout']}s", "--", *program]
+    def program(self, *scope: str) -> list[str]:
+        return [sys.executable, "-S", "-m", "tests.clients.adapters.cli", json.dumps(self.settings), *scope]
 
-    def run(self, *words: str) -> str:
-        ended = subprocess.run([*self.atomix, *words], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
+    def job(self, kind: str) -> list[str]:
+        return [f"--session-timeout={self.settings['session_timeout']}s", "--", *self.program(kind)]
+
+    def run(self, *words: str, text: str = "") -> str:
+        ended = subprocess.run([*self.atomix, *words], input=text.encode(), stdout=subprocess.PIPE)
         if ended.returncode:
             raise Failed(ERRORS.get(ended.returncode, "other"))
         return ended.stdout.decode()
@@ -156,9 +194,12 @@ class Adapter:
                 return self.part("multimap put", "multimap", key="k", value=command["value"])
             case "push":
                 return self.part("queue push", "queue", value=command["value"])
+            case "finish_step":
+                token, name = os.environ["ATOMIX_TASK_TOKEN"], sys.argv[-1]
+                return self.part("tasks step", "tasks", token=token, name=name, value=command["value"])
         raise ValueError(f"{command} isn't valid in a transaction")
 
-    def part(self, op: str, name: str, **fields: object) -> dict[str, Any]:
+    def part(self, op: str, name: str, /, **fields: object) -> dict[str, Any]:
         return {"op": op, "path": f"{self.path}/{name}", **fields}
 
     def follow(self, *words: str) -> Iterator[str]:
@@ -197,6 +238,10 @@ def main() -> None:
         case ["task"]:
             task, attempt = os.environ["ATOMIX_TASK"], int(os.environ["ATOMIX_TASK_ATTEMPT"])
             ending = adapter.serve(scope="task", task=task, attempt=attempt)
+        case ["step", _]:
+            ending = adapter.serve(scope="step", key=os.environ["ATOMIX_STEP_KEY"])
+        case ["undo"]:
+            ending = adapter.undo()
         case ["shard"]:
             shard, token = int(os.environ["ATOMIX_SHARD"]), int(os.environ["ATOMIX_SHARD_TOKEN"])
             ending = adapter.serve(scope="shard", shard=shard, token=token)

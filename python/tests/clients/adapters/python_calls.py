@@ -1,16 +1,41 @@
 """The adapter for Python. It never passes a guard to a write, because Python fences implicitly."""
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from atomix_client import AtomixError, Dead, Fenced, Lost, NotDone, Postpone, Synced, Unknown, Unmet
-from atomix_client.aio import Attempt, Client, Guard, Shard, Transaction
+from atomix_client import (
+    AtomixError,
+    Dead,
+    Fenced,
+    Lost,
+    NoResult,
+    NotDone,
+    Postpone,
+    Synced,
+    TaskHistory,
+    Unknown,
+    Unmet,
+)
+from atomix_client.aio import Attempt, Client, Guard, Shard, Step, Transaction
 from tests.clients.adapters import blocking_runtime as threads
 from tests.clients.adapters.asyncio_runtime import Scope, open_scope, run_callers
 from tests.clients.adapters.python_resources import call_resource
 
-ERRORS = {Unknown: "unknown", Lost: "lost", Fenced: "lost", Unmet: "unmet", NotDone: "not-done"}
+ERRORS = {
+    Unknown: "unknown",
+    Lost: "lost",
+    Fenced: "lost",
+    Unmet: "unmet",
+    NotDone: "not-done",
+    NoResult: "not-done",
+}
+FAILURES: dict[str, Callable[[str], Exception]] = {
+    "fail": RuntimeError,
+    "dead": Dead,
+    "postpone": partial(Postpone, after=0.001),
+}
 
 
 @dataclass
@@ -35,8 +60,8 @@ class Adapter:
         self.lock = self.client.lock(f"{path}/lock")
         self.topic = self.client.topic(f"{path}/topic", str)
 
-    async def serve(self, guard: Guard | None, **greeting: object) -> str:
-        """Opens a scope and runs its commands. Returns how the runner wants it to end."""
+    async def serve(self, guard: Guard | None, step: Step | None = None, /, **greeting: object) -> object:
+        """Opens a scope and runs its commands. Returns or raises what the runner wants."""
         async with open_scope(self.runner, **greeting) as scope:
             while (command := await scope.next())["op"] != "return":
                 if command["op"] == "await_loss" and guard:
@@ -44,15 +69,29 @@ class Adapter:
                     guard.check()
                 if command["op"] == "await_stop" and isinstance(guard, Shard):
                     await guard.stopping()
-                    return "done"
+                    return None
+                if command["op"] in ("step", "sleep") and isinstance(guard, Attempt):
+                    scope.send({"ok": await self.call_step(command, guard)})
+                    continue
                 try:
-                    scope.send({"ok": await self.call(command, scope, guard)})
+                    scope.send({"ok": await self.call(command, scope, guard, step)})
                 except (AtomixError, RuntimeError) as error:
                     name = next((name for kind, name in ERRORS.items() if isinstance(error, kind)), "other")
                     scope.send({"error": name, "text": repr(error)})
-            return str(command["result"])
+        if command["result"] in FAILURES:
+            raise FAILURES[command["result"]]("the scenario says so")
+        return command.get("value")
 
-    async def call(self, command: Any, scope: Scope, guard: Guard | None) -> object:
+    async def call_step(self, command: Any, attempt: Attempt[str]) -> object:
+        async def work(step: Step) -> object:
+            return await self.serve(attempt, step, scope="step", key=step.key)
+
+        if command["op"] == "step":
+            return await attempt.step(command["name"], work, str)
+        await attempt.sleep(command["name"], command["seconds"])
+        return None
+
+    async def call(self, command: Any, scope: Scope, guard: Guard | None, step: Step | None) -> object:
         match command["op"]:
             case "get":
                 return await self.map.get(command["key"])
@@ -67,12 +106,20 @@ class Adapter:
             case "publish":
                 await self.topic.publish(command["message"])
             case "transact":
-                await self.client.transact(partial(self.run_transaction, guard))
+                await self.client.transact(partial(self.run_transaction, guard, step))
             case "lock":
                 async with self.lock as held:
                     await self.serve(held, scope="lock", token=held.token)
             case "work":
-                await self.tasks.worker(self.handle, concurrency=command["concurrency"]).run()
+                undo = self.undo if command.get("undo") else None
+                await self.tasks.worker(self.handle, concurrency=command["concurrency"], undo=undo).run()
+            case "progress" if isinstance(guard, Attempt):
+                await guard.progress(command["value"])
+            case "result":
+                return await self.tasks.result(int(command["id"]))
+            case "follow":
+                async for status in self.tasks.follow(int(command["id"])):
+                    scope.send({"ok": [status.outcome or "pending", status.progress]})
             case "join":
                 shards = self.client.shards(f"{self.path}/shards", command["shards"], str)
                 await shards.member(command["name"], "", grace=0).run(self.own)
@@ -85,26 +132,26 @@ class Adapter:
                 return await call_resource(self.client, self.path, command)
         return None
 
-    async def handle(self, attempt: Attempt[str]) -> None:
-        match await self.serve(attempt, scope="task", task=attempt.data, attempt=attempt.number):
-            case "fail":
-                raise RuntimeError("the scenario says so")
-            case "dead":
-                raise Dead
-            case "postpone":
-                raise Postpone(after=0.001)
+    async def handle(self, attempt: Attempt[str]) -> object:
+        return await self.serve(attempt, scope="task", task=attempt.data, attempt=attempt.number)
+
+    async def undo(self, attempt: Attempt[str], history: TaskHistory) -> None:
+        steps = {name: history.output(name, str) for name, step in history.steps.items() if not step.is_sleep}
+        await self.serve(attempt, scope="undo", task=attempt.data, outcome=history.outcome, steps=steps)
 
     async def own(self, shard: Shard) -> None:
         await self.serve(shard, scope="shard", shard=shard.id, token=shard.token)
 
-    async def run_transaction(self, guard: Guard | None, txn: Transaction) -> None:
+    async def run_transaction(self, guard: Guard | None, step: Step | None, txn: Transaction) -> None:
         async with open_scope(self.runner, scope="transaction") as scope:
             while (command := await scope.next())["op"] != "return":
-                scope.send({"ok": await self.call_within(txn, command, guard)})
+                scope.send({"ok": await self.call_within(txn, command, guard, step)})
         if command["result"] != "done":
             raise NotDone("the scenario says so")
 
-    async def call_within(self, txn: Transaction, command: Any, guard: Guard | None) -> object:
+    async def call_within(
+        self, txn: Transaction, command: Any, guard: Guard | None, step: Step | None
+    ) -> object:
         match command["op"]:
             case "get":
                 return await self.map.within(txn).get(command["key"])
@@ -119,7 +166,9 @@ class Adapter:
             case "require_absent":
                 self.map.within(txn).require_absent(command["key"])
             case "complete" if isinstance(guard, Attempt):
-                guard.within(txn).done()
+                guard.within(txn).done(command.get("value"))
+            case "finish_step" if step:
+                step.within(txn).done(command["value"])
             case "put_outside":
                 await self.map.put(command["key"], command["value"])
             case _:

@@ -4,24 +4,33 @@ use std::future::pending;
 use std::pin::Pin;
 use std::time::Duration;
 
-use atomix::queue::{Attempt, Failure};
+use atomix::queue::{Attempt, Step};
 use atomix::shards::Shard;
 use atomix::{Error, Fencing, FencingToken};
 use serde_json::{Value, json};
 use tokio::task::block_in_place;
 
-use crate::scope::{self, Command, Ending, Scope};
+use crate::scope::{self, Command, Returned, Scope};
 use crate::{Adapter, User};
 
 /// The guards that a scope runs under. Rust doesn't fence implicitly, so the adapter passes them along.
 #[derive(Clone, Default)]
 pub(crate) struct Guards {
     pub(crate) tokens: Vec<FencingToken>,
-    pub(crate) attempt: Option<Attempt>,
+    attempt: Option<Attempt>,
+    pub(crate) step: Option<Step>,
     shard: Option<Shard>,
 }
 
 impl Guards {
+    pub(crate) fn of_task(attempt: Attempt) -> Self {
+        Guards { tokens: vec![attempt.fencing_token()], attempt: Some(attempt), ..Guards::default() }
+    }
+
+    pub(crate) fn attempt(&self) -> &Attempt {
+        self.attempt.as_ref().expect("a task's handler")
+    }
+
     pub(crate) fn and(&self, guard: &impl Fencing) -> Self {
         let mut guards = self.clone();
         guards.tokens.push(guard.fencing_token());
@@ -49,15 +58,21 @@ impl Adapter {
         &'static self,
         greeting: Value,
         guards: Guards,
-    ) -> Pin<Box<dyn Future<Output = Ending> + Send>> {
+    ) -> Pin<Box<dyn Future<Output = Returned> + Send>> {
         Box::pin(async move {
             let mut scope = Scope::open(&self.runner, greeting).await;
             loop {
                 let result = match scope.next().await {
-                    Command::Return { result } => return result,
+                    Command::Return { result, value } => return result.with(value),
+                    Command::Step { name } => Ok(json!(self.step(&name, &guards).await?)),
+                    Command::Sleep { name, seconds } => {
+                        guards.attempt().sleep(&name, Duration::from_secs(seconds)).await?;
+                        Ok(Value::Null)
+                    }
+                    Command::Follow { id } => self.follow(&id, &mut scope).await,
                     Command::AwaitStop => {
                         guards.shard.as_ref().expect("a shard's handler").stopping().await;
-                        return Ending::Done;
+                        return Ok(None);
                     }
                     Command::Watch => self.watch(&mut scope).await,
                     Command::View => self.view(&mut scope).await,
@@ -90,7 +105,9 @@ impl Adapter {
             Command::Publish { message } => _ = self.topic.publish(&message).await?,
             Command::Transact => self.transact(guards).await?,
             Command::Lock => self.hold_lock(guards).await?,
-            Command::Work { concurrency } => self.work(concurrency).await?,
+            Command::Work { concurrency, undo } => self.work(concurrency, undo).await?,
+            Command::Progress { value } => return Ok(json!(guards.attempt().progress(&value).await?)),
+            Command::Result { id } => return self.result(&id).await,
             Command::Join { name, shards } => self.join(&name, shards).await?,
             // The client cancels the scope's future when it loses the guard.
             Command::AwaitLoss => pending().await,
@@ -103,33 +120,19 @@ impl Adapter {
     async fn hold_lock(&'static self, guards: &Guards) -> Result<(), Error> {
         let guard = self.lock.lock().await?;
         let greeting = json!({"scope": "lock", "token": u64::from(guard.token())});
-        guard.run(self.serve(greeting, guards.and(&guard))).await?;
+        _ = guard.run(self.serve(greeting, guards.and(&guard))).await?;
         Ok(guard.unlock().await?)
     }
 
     async fn join(&'static self, name: &str, count: u32) -> Result<(), Error> {
         let handler = move |shard: Shard| async move {
             let (id, token) = (shard.id().number(), u64::from(shard.token()));
-            let guards = Guards { tokens: vec![shard.fencing_token()], attempt: None, shard: Some(shard) };
-            self.serve(json!({"scope": "shard", "shard": id, "token": token}), guards).await;
+            let guards =
+                Guards { tokens: vec![shard.fencing_token()], shard: Some(shard), ..Guards::default() };
+            _ = self.serve(json!({"scope": "shard", "shard": id, "token": token}), guards).await;
             Ok(())
         };
         let shards = self.atomix.shards::<String>(&format!("{}/shards", self.path), count).await?;
         Ok(shards.member(name, &String::new()).grace(Duration::ZERO).run_spawned(handler).await?)
-    }
-
-    async fn work(&'static self, concurrency: usize) -> Result<(), Error> {
-        let handler = move |task: String, attempt: Attempt| async move {
-            let greeting = json!({"scope": "task", "task": task, "attempt": attempt.number()});
-            let guards =
-                Guards { tokens: vec![attempt.fencing_token()], attempt: Some(attempt), shard: None };
-            match self.serve(greeting, guards).await {
-                Ending::Done => Ok(()),
-                Ending::Fail => Err(Failure::new("the scenario says so")),
-                Ending::Dead => Err(Failure::permanent("the scenario says so")),
-                Ending::Postpone => Err(Failure::postpone(Duration::from_millis(1), "the scenario says so")),
-            }
-        };
-        match self.tasks.worker().concurrency(concurrency).run_spawned(handler).await? {}
     }
 }

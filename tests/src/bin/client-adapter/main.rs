@@ -5,6 +5,7 @@ mod calls;
 mod resources;
 mod scope;
 mod streams;
+mod tasks;
 mod transactions;
 
 use std::time::Duration;

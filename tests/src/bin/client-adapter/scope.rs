@@ -1,7 +1,9 @@
 //! A connection to the runner, and the messages that it carries.
 
 use std::io::{self, Read, Write};
+use std::time::Duration;
 
+use atomix::queue::Failure;
 use atomix::{Error, TransactionError};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -11,33 +13,89 @@ use tokio::net::TcpStream;
 #[derive(Clone, Debug, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case")]
 pub(crate) enum Command {
-    Get { key: String },
-    Put { key: String, value: String },
+    Get {
+        key: String,
+    },
+    Put {
+        key: String,
+        value: String,
+    },
     Add,
-    Update { key: String, note: String },
-    Submit { task: String },
-    Publish { message: String },
+    Update {
+        key: String,
+        note: String,
+    },
+    Submit {
+        task: String,
+    },
+    Publish {
+        message: String,
+    },
     Transact,
-    RequireAbsent { key: String },
-    Complete,
-    PutOutside { key: String, value: String },
+    RequireAbsent {
+        key: String,
+    },
+    Complete {
+        value: Option<String>,
+    },
+    FinishStep {
+        value: String,
+    },
+    PutOutside {
+        key: String,
+        value: String,
+    },
     Lock,
-    Work { concurrency: usize },
-    Join { name: String, shards: u32 },
+    Work {
+        concurrency: usize,
+        #[serde(default)]
+        undo: bool,
+    },
+    Step {
+        name: String,
+    },
+    Sleep {
+        name: String,
+        seconds: u64,
+    },
+    Progress {
+        value: String,
+    },
+    Result {
+        id: String,
+    },
+    Follow {
+        id: String,
+    },
+    Join {
+        name: String,
+        shards: u32,
+    },
     AwaitLoss,
     AwaitStop,
     Block,
     Watch,
     View,
     Subscribe,
-    SetAdd { value: String },
-    MultimapPut { value: String },
-    Push { value: String },
+    SetAdd {
+        value: String,
+    },
+    MultimapPut {
+        value: String,
+    },
+    Push {
+        value: String,
+    },
     Pop,
     NextId,
-    SetPermits { permits: u32 },
+    SetPermits {
+        permits: u32,
+    },
     Schedule,
-    Return { result: Ending },
+    Return {
+        result: Ending,
+        value: Option<String>,
+    },
 }
 
 /// How the runner wants a scope's code to end.
@@ -48,6 +106,21 @@ pub(crate) enum Ending {
     Fail,
     Dead,
     Postpone,
+}
+
+/// The value that a scope's code returns, or its failure.
+pub(crate) type Returned = Result<Option<String>, Failure>;
+
+impl Ending {
+    pub(crate) fn with(self, value: Option<String>) -> Returned {
+        const WHY: &str = "the scenario says so";
+        match self {
+            Ending::Done => Ok(value),
+            Ending::Fail => Err(Failure::new(WHY)),
+            Ending::Dead => Err(Failure::permanent(WHY)),
+            Ending::Postpone => Err(Failure::postpone(Duration::from_millis(1), WHY)),
+        }
+    }
 }
 
 /// Dropping this value tells the runner that the scope's code has stopped.

@@ -15,7 +15,7 @@ impl Adapter {
             let mut scope = Scope::open(&self.runner, json!({"scope": "transaction"})).await;
             loop {
                 match scope.next().await {
-                    Command::Return { result: Ending::Done } => return Ok(()),
+                    Command::Return { result: Ending::Done, .. } => return Ok(()),
                     Command::Return { .. } => return Err(Error::Settings("the scenario says so".into())),
                     command => scope.reply(Ok(self.within(&txn, command, guards).await?)).await,
                 }
@@ -44,7 +44,9 @@ impl Adapter {
             Command::Submit { task } => _ = self.tasks.within(txn).submit(&task),
             Command::Publish { message } => _ = self.topic.within(txn).publish(&message),
             Command::RequireAbsent { key } => _ = self.map.within(txn).require_absent(&key),
-            Command::Complete => guards.attempt.as_ref().expect("a handler").within(txn).done(),
+            Command::Complete { value: None } => guards.attempt().within(txn).done(),
+            Command::Complete { value: Some(value) } => guards.attempt().within(txn).done_with(&value),
+            Command::FinishStep { value } => guards.step.as_ref().expect("a step").within(txn).done(&value),
             Command::PutOutside { key, value } => _ = self.map.put(&key, &value).await?,
             other => panic!("{other:?} isn't valid in a transaction"),
         }
