@@ -5,6 +5,7 @@ operation per line, and responds with the latencies of its calls, or with `null`
 the operation. All lines are JSON.
 """
 
+import itertools
 import json
 import sys
 import time
@@ -13,7 +14,7 @@ from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass
 from typing import Any, TypeAlias
 
-from atomix_client import Client, Transaction
+from atomix_client import Attempt, Client, Transaction
 
 # These match the constants in xtask/bench/src/peers/width.
 LEAST_CALLS = 3
@@ -134,12 +135,40 @@ def other_calls(client: Client, work: Work, stack: ExitStack) -> dict[str, Call]
         "Abort": lambda: tasks.submit(value, key=key).is_new and tasks.abort_by_key(key),
         "Take": take,
         "Complete": lambda: tasks.submit_and_wait(value, timeout=TIMEOUT) == "done",
+        "AwaitResult": lambda: tasks.submit_for_result(value, str, timeout=TIMEOUT, keep_result=60) == value,
     }
+
+
+def attempt_calls(client: Client, work: Work, stack: ExitStack) -> dict[str, Call]:
+    tasks, value, calls = client.task_queue(work.path, str), work.value, itertools.count()
+    block = stack.enter_context(ExitStack())
+    attempts: list[Attempt[str]] = []
+
+    def current(call: int) -> Attempt[str]:
+        if call % min(500, 700_000 // len(value)) == 0:
+            block.close()
+            tasks.submit("")
+            attempt = tasks.take(TIMEOUT)
+            assert attempt
+            attempts[:] = [block.enter_context(attempt)]
+        return attempts[0]
+
+    def step() -> bool:
+        call = next(calls)
+        return current(call).step(str(call), lambda _: value, str) == value
+
+    def progress() -> bool:
+        current(next(calls)).progress(value)
+        return True
+
+    return {"RunStep": step, "Progress": progress}
 
 
 def atomix_calls(client: Client, work: Work, stack: ExitStack) -> dict[str, Call]:
     """Returns the calls by their operation. A handle costs nothing until it is used."""
-    data = map_calls(client, work, stack) | transaction_calls(client, work)
+    data = (
+        map_calls(client, work, stack) | transaction_calls(client, work) | attempt_calls(client, work, stack)
+    )
     return data | coordination_calls(client, work) | other_calls(client, work, stack)
 
 

@@ -66,6 +66,11 @@ impl Fixture {
                 let handler = |_: String, _: Attempt| async { Ok::<_, Failure>(()) };
                 self.spawn(worker.run_spawned_until(pending::<()>(), handler));
             }
+            Operation::AwaitResult => {
+                let worker = atomix.task_queue::<String>(path, QueueSettings::default()).await?.worker();
+                let handler = |task: String, _: Attempt| async { Ok::<_, Failure>(task) };
+                self.spawn(worker.returning::<String>().run_spawned_until(pending::<()>(), handler));
+            }
             Operation::BusRequest => {
                 let bus = atomix.bus(path).await?;
                 bus.open("127.0.0.1:0").await?;

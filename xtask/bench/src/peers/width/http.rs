@@ -51,6 +51,8 @@ impl Gateway {
             }
             List => work.time(async || Ok(list(connection, path).await? == *count)).await,
             Complete => work.time(async || complete(connection, work).await).await,
+            AwaitResult => work.time(async || await_result(connection, work).await).await,
+            RunStep | Progress => in_attempt(connection, work).await,
             Lock | ReadLock | Semaphore | Election | Join | Take => in_session(connection, work).await,
             _ if requests.is_empty() => Ok(None),
             _ => work.time(async || send(connection, &requests).await).await,
@@ -156,6 +158,50 @@ async fn complete(connection: &mut Connection, Work { path, value, .. }: &Work) 
     let id = &json(connection, "POST", &target, &format!("\"{value}\"")).await?["id"];
     let target = format!("/v1/tasks/outcome{path}?id={id}&wait_ms=30000");
     Ok(connection.call("GET", &target, "").await?.contains("\"done\""))
+}
+
+/// Submits a task, and returns whether its result is right.
+async fn await_result(connection: &mut Connection, Work { path, value, .. }: &Work) -> Result<bool> {
+    let target = format!("/v1/tasks/submit{path}?keep_result_ms=60000");
+    let id = &json(connection, "POST", &target, &format!("\"{value}\"")).await?["id"];
+    Ok(json(connection, "GET", &format!("/v1/tasks/status{path}?id={id}&wait_ms=30000"), "").await?["result"]
+        == **value)
+}
+
+/// Measures an operation of a task's handler.
+async fn in_attempt(connection: &mut Connection, work: &Work) -> Result<Latency> {
+    let Work { path, value, .. } = work;
+    let opened = json(connection, "POST", "/v1/sessions", r#"{"ttl_ms":60000}"#).await?;
+    let session = format!("atomix-session: {}\r\n", opened["session"].as_str().ok_or("no session")?);
+    let (body, mut token, mut calls) = (format!("\"{value}\""), Value::Null, 0);
+    let call = async || {
+        if calls % work.calls_per_attempt() == 0 {
+            connection.call("POST", &format!("/v1/tasks/submit{path}"), "0").await?;
+            connection.headers = format!("{session}idempotency-key: {}\r\n", unique());
+            token = json(connection, "POST", &format!("/v1/tasks/take{path}"), "").await?["token"].take();
+            connection.headers.clear();
+        }
+        calls += 1;
+        if work.operation == Progress {
+            return connection
+                .call("PUT", &format!("/v1/tasks/progress{path}?token={token}"), &body)
+                .await
+                .map(|_| true);
+        }
+        let step = format!("step{path}?token={token}&name={calls}");
+        let begun = json(connection, "POST", &format!("/v1/tasks/begin-{step}"), "").await?;
+        let finished = json(connection, "POST", &format!("/v1/tasks/finish-{step}"), &body).await?;
+        Ok(begun["state"] == "run" && finished["output"] == **value)
+    };
+    let latency = work.time(call).await?;
+    // The next interface must not get these tasks.
+    connection.headers = session;
+    let renewal = json(connection, "PUT", "/v1/sessions/current", "").await?;
+    for task in renewal["grants"].as_array().into_iter().flatten() {
+        connection.call("POST", &format!("/v1/tasks/done{path}?grant={}", task["grant"]), "").await?;
+    }
+    connection.call("DELETE", "/v1/sessions/current", "").await?;
+    Ok(latency)
 }
 
 /// Measures an operation that acquires something in a session, and releases it again.

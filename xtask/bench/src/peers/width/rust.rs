@@ -1,5 +1,7 @@
 //! The operations through the Rust client.
 
+use std::time::Duration;
+
 use atomix::queue::{Outcome, TaskOptions};
 use atomix::{Atomix, MapChange, QueueSettings, SyncItem, Transaction};
 use bytes::Bytes;
@@ -19,7 +21,8 @@ pub(super) async fn measure(atomix: &Atomix, work: &Work) -> Result<Latency> {
             Box::pin(coordination(atomix, work)).await
         }
         Publish | BusRequest | Join | Members | PushAndPop => Box::pin(messaging(atomix, work)).await,
-        Submit | Abort | Take | Complete => Box::pin(tasks(atomix, work)).await,
+        Submit | Abort | Take | Complete | AwaitResult => Box::pin(tasks(atomix, work)).await,
+        RunStep | Progress => Box::pin(in_attempt(atomix, work)).await,
     }
 }
 
@@ -235,7 +238,34 @@ async fn tasks(atomix: &Atomix, work: &Work) -> Result<Latency> {
             let task = tasks.take().await?;
             Ok(*task == *value && task.done().await?)
         }
+        AwaitResult => {
+            let submitted = tasks.submit_with(value, TaskOptions::new().keep_result(Duration::from_secs(60)));
+            Ok(tasks.result::<String>(submitted.await?.id).await? == *value)
+        }
         _ => Ok(tasks.submit_and_wait(value).await? == Outcome::Done),
     })
     .await
+}
+
+/// Measures an operation of a task's handler.
+async fn in_attempt(atomix: &Atomix, work: &Work) -> Result<Latency> {
+    let Work { path, value, .. } = work;
+    let tasks = atomix.task_queue::<String>(path, QueueSettings::default()).await?;
+    tasks.submit("").await?;
+    let (mut task, mut calls) = (tasks.take().await?, 0);
+    let call = async || {
+        calls += 1;
+        if calls % work.calls_per_attempt() == 0 {
+            tasks.submit("").await?;
+            std::mem::replace(&mut task, tasks.take().await?).done().await?;
+        }
+        if work.operation == Progress {
+            return Ok(task.attempt().progress(value).await?);
+        }
+        let output = task.attempt().step(&calls.to_string(), async |_| Ok(value.clone())).await;
+        Ok(output.is_ok_and(|output| output == *value))
+    };
+    let latency = work.time(call).await?;
+    task.done().await?;
+    Ok(latency)
 }

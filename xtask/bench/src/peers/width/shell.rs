@@ -62,6 +62,15 @@ impl Shell {
                 let commands = [("txn --json --file transaction.json".into(), work.transaction_result())];
                 work.time(async || self.run(&commands).await).await
             }
+            AwaitResult => {
+                work.time(async || {
+                    let submit = format!("tasks submit {path} {value} --keep-result 1m --long");
+                    let printed = output(&mut self.command(&submit)).await?;
+                    let id = printed.split('\t').next().unwrap_or_default();
+                    self.run(&[(format!("tasks result {path} {id}"), Times(value, 1))]).await
+                })
+                .await
+            }
             _ if commands.is_empty() => Ok(None),
             _ => work.time(async || self.run(&commands).await).await,
         }

@@ -56,6 +56,9 @@ pub(super) enum Operation {
     Abort,
     Take,
     Complete,
+    AwaitResult,
+    RunStep,
+    Progress,
     ShardOwner,
 }
 
@@ -98,6 +101,7 @@ const HOLDERS: Size = Size::Stored("holders", [1, 300]);
 pub(super) const ROWS: &[(&str, Operation, Size)] = &[
     ("map put", Operation::Put, Size::Bytes),
     ("map put", Operation::Put, STORED),
+    ("task step", Operation::RunStep, Size::Bytes),
     ("map put, binary", Operation::PutBinary, Size::Bytes),
     ("map get", Operation::Get, Size::Bytes),
     ("map get", Operation::Get, STORED),
@@ -132,6 +136,8 @@ pub(super) const ROWS: &[(&str, Operation, Size)] = &[
     ("task submit + abort", Operation::Abort, STORED),
     ("task submit + take + done", Operation::Take, Size::Bytes),
     ("task submit to outcome", Operation::Complete, Size::Bytes),
+    ("task submit to result", Operation::AwaitResult, Size::Bytes),
+    ("task progress", Operation::Progress, Size::Fixed),
     ("shard owner", Operation::ShardOwner, Size::Stored("shards", [16, 1_000])),
 ];
 
@@ -166,6 +172,12 @@ impl Work {
     /// Returns a path or an etcd key for each item.
     pub(super) fn paths(&self) -> Vec<String> {
         (0..self.count).map(|number| format!("{}/{}", self.path, key(number))).collect()
+    }
+
+    /// Returns how many calls can use one attempt, so that its task stays within the limits on steps. The call
+    /// that takes the next task is slower, which hardly affects the median.
+    pub(super) fn calls_per_attempt(&self) -> usize {
+        (700_000 / self.value.len()).min(500)
     }
 
     /// Repeats a call until the time is up. The call returns whether its result was right. The first call
