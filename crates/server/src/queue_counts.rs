@@ -11,7 +11,7 @@ use atomix_session::QueuePage;
 
 /// The totals that each existing queue had in the last scan, unless they were all zero.
 #[derive(Default)]
-pub(crate) struct QueueCounts(BTreeMap<Arc<str>, [u64; 3]>);
+pub(crate) struct QueueCounts(BTreeMap<Arc<str>, [u64; 4]>);
 
 impl QueueCounts {
     /// Replaces the totals in `page`, which starts after the path `after`, with their increases.
@@ -22,11 +22,11 @@ impl QueueCounts {
         let earlier = BTreeMap::from_iter(paths.iter().filter_map(|path| self.0.remove_entry(path)));
         for (path, queue) in &mut page.queues {
             let totals = queue.counts;
-            if totals != [0; 3] {
+            if totals != [0; 4] {
                 self.0.insert(path.clone(), totals);
             }
             let continues =
-                |before: &&[u64; 3]| before.iter().zip(totals).all(|(before, now)| *before <= now);
+                |before: &&[u64; 4]| before.iter().zip(totals).all(|(before, now)| *before <= now);
             if let Some(before) = earlier.get(path).filter(continues) {
                 queue.counts = std::array::from_fn(|at| totals[at] - before[at]);
             }
@@ -44,7 +44,7 @@ mod tests {
     fn a_page_forgets_only_its_own_deleted_queues() {
         let mut counts = QueueCounts::default();
         let mut increases = |after: &str, paths: &[&str], next: Option<&str>| {
-            let queue = QueueGauges { counts: [5, 0, 0], ..QueueGauges::default() };
+            let queue = QueueGauges { counts: [5, 0, 0, 0], ..QueueGauges::default() };
             let queues = paths.iter().map(|path| (Arc::from(*path), queue)).collect();
             let mut page = QueuePage { queues, next: next.map(Arc::from) };
             counts.keep_increases(&after.into(), &mut page);

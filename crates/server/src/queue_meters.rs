@@ -105,7 +105,7 @@ impl QueueMeters {
         self.counts.keep_increases(&self.after, &mut page);
         for (path, mut queue) in page.queues {
             if self.stage != Stage::Counting {
-                queue.counts = [0; 3];
+                queue.counts = [0; 4];
             }
             if let Some(series) = self.series.get(&path) {
                 series.update(&queue);
@@ -203,7 +203,7 @@ mod tests {
 
     /// Scans queues that have all completed this many tasks, and returns the counters of `/0` and `others`.
     fn completed(meters: &mut QueueMeters, count: u64) -> [u64; 2] {
-        let queue = QueueGauges { counts: [count, 0, 0], ..QueueGauges::default() };
+        let queue = QueueGauges { counts: [count, 0, 0, 0], ..QueueGauges::default() };
         let paths = BTreeSet::from_iter((0..MAX_PATHS + 2).map(|it| Arc::from(format!("/{it}"))));
         meters.take(QueuePage { queues: paths.into_iter().map(|path| (path, queue)).collect(), next: None });
         [&meters.series["/0"], meters.others.as_ref().unwrap()].map(|series| match series {

@@ -33,7 +33,7 @@ const GAUGES: [(&str, &str, Reading); 4] = [
 ];
 
 /// The counters, in the order of [`QueueGauges::counts`].
-const COUNTERS: [(&str, &str); 3] = [
+const COUNTERS: [(&str, &str); 4] = [
     ("atomix_queue_completed_tasks_total", "Tasks that workers completed."),
     (
         "atomix_queue_failed_attempts_total",
@@ -41,6 +41,7 @@ const COUNTERS: [(&str, &str); 3] = [
          counted.",
     ),
     ("atomix_queue_dead_lettered_tasks_total", "Tasks that became dead."),
+    ("atomix_queue_canceled_tasks_total", "Tasks that were canceled, aborted or cleared."),
 ];
 
 /// Holds the gauges of the task queues that currently exist, so that an exporter can collect them on every
@@ -129,7 +130,7 @@ impl Drop for QueueSeries {
 /// One queue's series in a recorder.
 pub(crate) struct Handles {
     gauges: [Gauge; 4],
-    counters: [Counter; 3],
+    counters: [Counter; 4],
 }
 
 impl Handles {
@@ -155,7 +156,7 @@ impl Handles {
     }
 }
 
-pub(crate) fn sum_of(first: [u64; 3], second: [u64; 3]) -> [u64; 3] {
+pub(crate) fn sum_of(first: [u64; 4], second: [u64; 4]) -> [u64; 4] {
     std::array::from_fn(|at| first[at] + second[at])
 }
 

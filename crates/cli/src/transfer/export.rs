@@ -9,8 +9,8 @@ use atomix::collections::tables::op::Entry;
 use atomix::collections::tables::stored_entries;
 use atomix::coordination::latch::Latch;
 use atomix::coordination::semaphore::Semaphore;
-use atomix::queue::op::Origin;
-use atomix::queue::stored_queue_with_ids;
+use atomix::queue::op::{Origin, Policy};
+use atomix::queue::stored_queue;
 use atomix::resource::{Bytes, ClusterTime, ResourceId, RestoreError, Stored, StoredResource};
 use atomix::shards::Shards;
 use atomix::variables::long::Long;
@@ -160,21 +160,31 @@ fn records(kind: Kind, source: u64, mut state: Stored, now: ClusterTime) -> Resu
             return Ok(Box::new(state.list::<(Bytes, Entry)>()?.map(move |entry| entry.map(record))));
         }
         Kind::Queue => {
-            let queue = stored_queue_with_ids(state, now)?;
+            let queue = stored_queue(state, now)?;
             let (is_configured, is_paused) = (queue.is_configured, queue.is_paused);
             let resumes_in_ms = queue.resumes_in.map(milliseconds).filter(|left| *left > 0);
             let has_setup = is_configured
                 || is_paused
+                || queue.has_undo_handler
                 || resumes_in_ms.is_some()
                 || queue.settings != QueueSettings::default();
+            let policy = Policy {
+                keep_results_ms: queue.settings.get_keep_results().map(milliseconds),
+                group_concurrency: queue.settings.get_group_concurrency(),
+            };
+            let (settings, has_undo_handler) = (queue.settings.into(), queue.has_undo_handler);
             let setup =
-                QueueSetup { settings: queue.settings.into(), is_configured, is_paused, resumes_in_ms };
+                QueueSetup { settings, is_configured, is_paused, resumes_in_ms, policy, has_undo_handler };
             let first = has_setup.then_some(Ok(Record::Settings(setup))).into_iter();
             let origin = move |id| Origin { queue: source, id };
-            let queued = queue
-                .records
-                .map(move |read| read.map(|(id, record)| Record::Queued(record, id.map(origin))));
-            return Ok(Box::new(first.chain(queued)));
+            let queued = queue.records.map(move |read| {
+                read.map(|(id, (record, journal))| {
+                    Record::Queued(record, id.map(origin), journal.map(Box::new))
+                })
+            });
+            return Ok(Box::new(
+                first.chain(queued).chain(queue.results.map(|read| read.map(Record::Result))),
+            ));
         }
         Kind::Value => {
             let held = state.whole::<Value>()?.exported(now);

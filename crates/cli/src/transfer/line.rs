@@ -1,10 +1,11 @@
 //! The lines of an export. `docs/reference/formats.md` describes them for users.
 
-use atomix::queue::Returned;
+use atomix::queue::{Dropped, Returned};
 use atomix::resource::encoding::Any;
 use serde::{Deserialize, Serialize};
 
 use super::exact;
+use super::journal::present;
 
 /// The version of the export format.
 pub(super) const FORMAT: u32 = 1;
@@ -28,7 +29,8 @@ pub(super) enum Line {
         value: Any,
     },
     Queue(Settings),
-    Task(Task),
+    Task(Box<Task>),
+    Result(TaskResult),
     Schedule(Schedule),
     Semaphore {
         path: String,
@@ -101,6 +103,12 @@ pub(super) struct Settings {
     pub(super) paused: bool,
     #[serde(default, with = "exact", skip_serializing_if = "is_default")]
     pub(super) resumes_in_ms: Option<u64>,
+    #[serde(default, with = "exact", skip_serializing_if = "is_default")]
+    pub(super) keep_results_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) group_concurrency: Option<u32>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) undo_handler: bool,
 }
 
 #[derive(PartialEq, Serialize, Deserialize)]
@@ -142,6 +150,59 @@ pub(super) struct Task {
     pub(super) errors: Vec<TaskError>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) origin: Option<String>,
+    #[serde(default, with = "exact", skip_serializing_if = "is_default")]
+    pub(super) keep_result_ms: u64,
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "is_default")]
+    pub(super) progress: Option<Any>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) key_seed: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) steps: Vec<Step>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) undo: Option<Undo>,
+}
+
+#[derive(PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Step {
+    pub(super) name: String,
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "is_default")]
+    pub(super) output: Option<Any>,
+    #[serde(default, with = "exact", skip_serializing_if = "is_default")]
+    pub(super) sleep_ms: Option<u64>,
+}
+
+#[derive(PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Undo {
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) canceled: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) started: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) done: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) attempts: u32,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) error: Option<TaskError>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct TaskResult {
+    pub(super) path: String,
+    #[serde(with = "exact")]
+    pub(super) id: u64,
+    #[serde(with = "exact")]
+    pub(super) ttl_ms: u64,
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "is_default")]
+    pub(super) value: Option<Any>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) dropped: Option<Dropped>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) attempts: u32,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) error: Option<TaskError>,
 }
 
 #[derive(PartialEq, Serialize, Deserialize)]

@@ -9,6 +9,7 @@ mod data;
 mod exact;
 pub(crate) mod export;
 pub(crate) mod import;
+mod journal;
 mod line;
 mod progress;
 mod record;

@@ -11,7 +11,8 @@ use atomix::coordination::latch::Latch;
 use atomix::coordination::semaphore::Semaphore;
 use atomix::queue::Queue;
 use atomix::queue::op::{
-    AttemptEnd, Extras, NewTask, Origin, QueueRecord, RatedSettings, ScheduleRecord, Span, TaskRecord,
+    AttemptEnd, Extras, JournalRecord, KeptRecord, NewTask, Origin, Policy, QueueRecord, RatedSettings,
+    ScheduleRecord, Span, TaskRecord,
 };
 use atomix::resource::encoding::{Any, decode_value, encode_value};
 use atomix::resource::{Bytes, Index, Resource, limits};
@@ -21,6 +22,7 @@ use atomix::variables::value::Value;
 use serde::{Deserialize, Serialize};
 
 use super::data::{self, Form};
+use super::journal::{result_line, result_of, take_journal, with_journal};
 use super::line::{self, Element, Entry, Line, RateLimit};
 
 /// The resource types that can be exported.
@@ -72,7 +74,8 @@ pub(super) enum Record {
     Value { value: Bytes, ttl_ms: Option<u64> },
     Long(i64),
     Settings(QueueSetup),
-    Queued(QueueRecord, Option<Origin>),
+    Queued(QueueRecord, Option<Origin>, Option<Box<JournalRecord>>),
+    Result(KeptRecord),
     Permits(u32),
     Latch { count: u64, left: u64 },
     Layout { layout: Layout, is_set: bool },
@@ -86,28 +89,31 @@ pub(super) struct QueueSetup {
     pub(super) is_paused: bool,
     /// The time that remains of a pause that has a duration.
     pub(super) resumes_in_ms: Option<u64>,
+    pub(super) policy: Policy,
+    pub(super) has_undo_handler: bool,
 }
 
 impl Record {
     /// Returns the record's identity, which consists of a namespace and a key. No two records of a resource
     /// may have the same identity.
     ///
-    /// Dead tasks and tasks without a key have no identity. A rerun may share the identity of an earlier
+    /// Results, dead tasks and tasks without a key have no identity. A rerun may share the identity of an earlier
     /// task.
     pub(super) fn identity(&self) -> Option<(u8, &[u8])> {
         match self {
             Record::Entry { key, .. } => Some((0, key)),
-            Record::Queued(QueueRecord::Task(record), _) => {
+            Record::Queued(QueueRecord::Task(record), ..) => {
                 let key = record.task.key.as_ref().filter(|_| !record.is_dead)?;
                 Some((1, key.as_bytes()))
             }
-            Record::Queued(QueueRecord::Schedule(name, ..), _) => Some((2, name.as_bytes())),
+            Record::Queued(QueueRecord::Schedule(name, ..), ..) => Some((2, name.as_bytes())),
+            Record::Result(_) => None,
             _ => Some((0, &[])),
         }
     }
 
     pub(super) fn is_rerun(&self) -> bool {
-        matches!(self, Record::Queued(QueueRecord::Task(record), _) if record.extras.is_rerun)
+        matches!(self, Record::Queued(QueueRecord::Task(record), ..) if record.extras.is_rerun)
     }
 
     pub(super) fn into_line(self, kind: Kind, path: String) -> Line {
@@ -121,10 +127,14 @@ impl Record {
                 Line::Long { path, value: Form::Value.written(&bytes) }
             }
             Record::Settings(setup) => Line::Queue(settings_line(path, setup)),
-            Record::Queued(QueueRecord::Task(record), origin) => Line::Task(task_line(path, record, origin)),
+            Record::Queued(QueueRecord::Task(record), origin, journal) => {
+                let journal = journal.map(|journal| *journal).unwrap_or_default();
+                Line::Task(with_journal(task_line(path, record, origin), journal).into())
+            }
+            Record::Result(result) => Line::Result(result_line(path, result)),
             Record::Queued(
                 QueueRecord::Schedule(name, ScheduleRecord { text, covered, last_tick }, local),
-                _,
+                ..,
             ) => {
                 let pairs = |spans: Vec<Span>| spans.iter().map(|span| (span.from, span.to)).collect();
                 let (covered, covered_local) = (pairs(covered), pairs(local));
@@ -183,13 +193,14 @@ impl Record {
                 )
             }
             Line::Queue(line) => (line.path.clone(), Kind::Queue, Record::Settings(setup_of(&line))),
-            Line::Task(line) => (line.path.clone(), Kind::Queue, task_of(line)?),
+            Line::Task(line) => (line.path.clone(), Kind::Queue, task_of(*line)?),
+            Line::Result(line) => (line.path.clone(), Kind::Queue, Record::Result(result_of(line)?)),
             Line::Schedule(line::Schedule { path, name, text, covered, covered_local, last_tick }) => {
                 let spans =
                     |pairs: Vec<(u64, u64)>| pairs.into_iter().map(|(from, to)| Span { from, to }).collect();
                 let record = ScheduleRecord { text, covered: spans(covered), last_tick };
                 let schedule = QueueRecord::Schedule(name, record, spans(covered_local));
-                (path, Kind::Queue, Record::Queued(schedule, None))
+                (path, Kind::Queue, Record::Queued(schedule, None, None))
             }
             Line::Semaphore { path, permits } => (path, Kind::Semaphore, Record::Permits(permits)),
             Line::Latch { path, count, left } => (path, Kind::Latch, Record::Latch { count, left }),
@@ -213,7 +224,7 @@ impl Record {
             Record::Entry { key, .. } if key.len() > key_bytes => {
                 Err(format!("the key is {} bytes long, but the maximum is {key_bytes}", key.len()))
             }
-            Record::Queued(record, _) => record.check().map_err(|refusal| refusal.to_string()),
+            Record::Queued(record, ..) => record.check().map_err(|refusal| refusal.to_string()),
             Record::Latch { count, left } if left > count => Err("`left` is greater than `count`".into()),
             Record::Layout { layout, .. } => layout.check().map_err(|refusal| refusal.to_string()),
             _ => Ok(()),
@@ -259,6 +270,9 @@ fn settings_line(path: String, setup: QueueSetup) -> line::Settings {
         configured: setup.is_configured,
         paused: setup.is_paused,
         resumes_in_ms: setup.resumes_in_ms,
+        keep_results_ms: setup.policy.keep_results_ms,
+        group_concurrency: setup.policy.group_concurrency,
+        undo_handler: setup.has_undo_handler,
     }
 }
 
@@ -277,6 +291,8 @@ fn setup_of(line: &line::Settings) -> QueueSetup {
         is_configured: line.configured,
         is_paused: line.paused,
         resumes_in_ms: line.resumes_in_ms,
+        policy: Policy { keep_results_ms: line.keep_results_ms, group_concurrency: line.group_concurrency },
+        has_undo_handler: line.undo_handler,
     }
 }
 
@@ -300,10 +316,16 @@ fn task_line(path: String, record: TaskRecord, origin: Option<Origin>) -> line::
         returned,
         errors: errors.into_iter().map(error).collect(),
         origin: origin.map(|Origin { queue, id }| format!("{queue:016x}:{}", id.0)),
+        keep_result_ms: 0,
+        progress: None,
+        key_seed: None,
+        steps: Vec::new(),
+        undo: None,
     }
 }
 
-fn task_of(line: line::Task) -> Result<Record, String> {
+fn task_of(mut line: line::Task) -> Result<Record, String> {
+    let journal = take_journal(&mut line)?.map(Box::new);
     let error =
         |line::TaskError { attempt, reason, text, age_ms }| (age_ms, AttemptEnd { attempt, reason, text });
     let value = Form::Value.read(line.value)?;
@@ -311,7 +333,7 @@ fn task_of(line: line::Task) -> Result<Record, String> {
     let origin = line.origin.map(|text| origin_of(&text).ok_or(wrong)).transpose()?;
     let record = TaskRecord {
         task: NewTask { value, delay_ms: line.delay_ms, priority: line.priority, key: line.key },
-        extras: Extras { group: line.group, headers: line.headers, is_rerun: line.rerun },
+        extras: Extras { group: line.group, headers: line.headers, is_rerun: line.rerun, keep_ms: 0 },
         is_dead: line.dead,
         attempts: line.attempts,
         returned: line.returned,
@@ -319,7 +341,7 @@ fn task_of(line: line::Task) -> Result<Record, String> {
         tick: line.tick,
         errors: line.errors.into_iter().map(error).collect(),
     };
-    Ok(Record::Queued(QueueRecord::Task(record), origin))
+    Ok(Record::Queued(QueueRecord::Task(record), origin, journal))
 }
 
 fn origin_of(text: &str) -> Option<Origin> {

@@ -8,7 +8,7 @@ use atomix_resource::shortage::FullQueue;
 use atomix_resource::stream::StreamEnd;
 use atomix_resource::{Effect, HasEffect, Reason, ResourceError};
 
-use super::op::{Full, Rejected};
+use super::op::{Dropped, Full, Rejected, StepRefusal};
 
 /// An error returned by an operation on a queue or a task queue.
 #[derive(Clone, PartialEq, Eq)]
@@ -38,6 +38,31 @@ pub enum QueueError {
     /// The operation failed for a reason that isn't specific to queues, such as an expired session. The inner
     /// error tells you whether the operation may have taken effect.
     Resource(ResourceError),
+    /// The queue rejected a step or a task's progress.
+    Step(StepRefusal),
+    /// The task has no result.
+    NoResult(NoResult),
+}
+
+/// The reason why a task has no [result](super::DistributedTaskQueue::result).
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum NoResult {
+    /// The task is waiting or in progress.
+    #[error("the task hasn't finished yet")]
+    Pending,
+    /// The task became dead. The text is the error of its last attempt.
+    #[error("the task is dead: {0}")]
+    Dead(String),
+    /// The task was canceled, aborted or discarded.
+    #[error("the task was removed before it was completed")]
+    Removed,
+    /// Nobody asked the queue to keep the result, the result has expired, or the task never existed.
+    #[error("the queue has no result for this task; it has expired, or `keep_result` wasn't set")]
+    NotKept,
+    /// The task was completed, but its result couldn't be stored.
+    #[error("the task was completed, but {0}")]
+    Dropped(Dropped),
 }
 
 impl fmt::Display for QueueError {
@@ -49,6 +74,8 @@ impl fmt::Display for QueueError {
             Self::Unreadable { reason, .. } => write!(f, "an item can't be read: {reason}"),
             Self::Ended(error) => fmt::Display::fmt(error, f),
             Self::Resource(error) => fmt::Display::fmt(error, f),
+            Self::Step(refusal) => fmt::Display::fmt(refusal, f),
+            Self::NoResult(reason) => fmt::Display::fmt(reason, f),
         }
     }
 }
@@ -68,6 +95,12 @@ impl std::error::Error for QueueError {
 impl From<StreamEnd> for QueueError {
     fn from(error: StreamEnd) -> Self {
         QueueError::Ended(error)
+    }
+}
+
+impl From<StepRefusal> for QueueError {
+    fn from(refusal: StepRefusal) -> Self {
+        QueueError::Step(refusal)
     }
 }
 
@@ -95,7 +128,9 @@ atomix_resource::effect_methods!(QueueError);
 impl HasEffect for QueueError {
     fn effect(&self) -> Effect {
         match self {
-            QueueError::Full | QueueError::TooManyWait => Effect::NotDone,
+            QueueError::Full | QueueError::TooManyWait | QueueError::Step(_) | QueueError::NoResult(_) => {
+                Effect::NotDone
+            }
             QueueError::Unreadable { reason, .. } => reason.effect(),
             QueueError::Ended(end) => end.effect(),
             QueueError::Resource(error) => error.effect(),
@@ -114,6 +149,8 @@ impl fmt::Debug for QueueError {
             }
             QueueError::Ended(end) => f.debug_tuple("Ended").field(end).finish(),
             QueueError::Resource(error) => f.debug_tuple("Resource").field(error).finish(),
+            QueueError::Step(refusal) => f.debug_tuple("Step").field(refusal).finish(),
+            QueueError::NoResult(reason) => f.debug_tuple("NoResult").field(reason).finish(),
         }
     }
 }

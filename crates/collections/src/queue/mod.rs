@@ -68,6 +68,22 @@
 //! A queue that allows only [one attempt](QueueSettings::attempts) is stricter. In such a queue, every run of
 //! the handler uses up the attempt, unless the handler postpones its task.
 //!
+//! ## Results, progress and steps
+//!
+//! | To do this | Use |
+//! |---|---|
+//! | Return a value from a handler, and wait for it | [`Worker::returning`], [`TaskOptions::keep_result`], [`DistributedTaskQueue::result`] |
+//! | Show how far a task has come | [`Attempt::progress`], [`DistributedTaskQueue::follow`] |
+//! | Keep a retry from repeating finished work | [`Attempt::step`], [`Step::within`] |
+//! | Wait in the middle of a task | [`Attempt::sleep`] |
+//! | Clean up after a task that will never finish | [`Worker::undo`] |
+//!
+//! Results, progress and outputs count toward the cluster's quota, and anyone who can read the queue can read
+//! them. At a full quota, a task that has begun a step can still finish. Other tasks are postponed at their
+//! first step if the queue's unfinished tasks already have 4 MiB of steps.
+//!
+//! A task that has steps is never delivered to a worker of version 0.2.0, or through a [`DistributedQueue`].
+//!
 //! ## Submitting many tasks from a handler
 //!
 //! A handler that fails halfway through a long series of submissions repeats them in its next run. To submit
@@ -109,19 +125,24 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-pub use self::error::QueueError;
+pub use self::error::{NoResult, QueueError};
 pub use self::handle::DistributedQueue;
 #[cfg(feature = "cron")]
 pub use self::handle::schedule::ScheduleError;
 pub use self::handle::schedule::{Missed, Schedule, ScheduleInfo};
 pub use self::handle::taken::Taken;
-pub use self::handle::tasks::{AttemptError, DeadTask, DistributedTaskQueue, TaskInfo, TaskOptions};
+pub use self::handle::tasks::{
+    AttemptError, DeadTask, DistributedTaskQueue, StepInfo, TaskFollower, TaskHistory, TaskInfo, TaskOptions,
+    TaskStatus, UndoStatus,
+};
 pub use self::handle::traces::set_trace_hooks;
 pub use self::handle::watch::{QueueChange, QueueStream};
 pub use self::handle::within::{QueueWithin, TakenWithin, TaskQueueWithin};
-pub use self::handle::worker::{Attempt, Failure, IntoFailure, TakenTask, Worker};
-pub use self::op::{Inspection, Outcome, Returned, Submitted, TaskCounts, TaskState};
+pub use self::handle::worker::{Attempt, Failure, IntoFailure, Step, StepWithin, TakenTask, Worker};
+pub use self::op::{
+    Dropped, GroupInfo, Inspection, Outcome, Returned, StepRefusal, Submitted, TaskCounts, TaskState,
+};
 pub use self::settings::QueueSettings;
 pub use self::state::Queue;
 #[doc(hidden)]
-pub use self::state::export::{StoredQueue, stored_queue, stored_queue_with_ids};
+pub use self::state::export::{StoredQueue, stored_queue};

@@ -6,6 +6,8 @@ use std::time::Duration;
 use atomix_resource::ResourceError;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::op::{GROUP_CONCURRENCY, Policy};
+
 /// The settings of a queue, which control retries, timeouts, capacity and the rate limit.
 ///
 /// By default, nothing is limited. A failed task is retried indefinitely, after a backoff that grows from 250
@@ -37,6 +39,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 ///
 /// To open a queue regardless of its settings, use `atomix.get(path)`.
 ///
+/// These cases don't apply to [`keep_results`](Self::keep_results) and
+/// [`group_concurrency`](Self::group_concurrency), which only change when you name them. Opening a queue with
+/// either of them sets it, unless the queue was configured and already has a value for it.
+///
 /// # Serialization
 ///
 /// Human-readable serde formats, such as JSON, include all of the settings. Binary formats include only
@@ -46,6 +52,9 @@ pub struct QueueSettings {
     pub(super) limits: Limits,
     pub(super) timing: Timing,
     pub(super) rate: Option<Rate>,
+    /// Only clients use this field. The replicated state keeps its policy separately, so that the operations
+    /// of older clients leave it alone.
+    pub(super) policy: Policy,
 }
 
 /// A rate limit, which allows at most `tasks` deliveries in any period of `period_ms` milliseconds.
@@ -213,6 +222,45 @@ impl QueueSettings {
         self
     }
 
+    /// Makes the queue keep the [result](super::DistributedTaskQueue::result) of every task for `time` after
+    /// the task has finished. By default, a result is kept only if its submitter
+    /// [asks for that](super::TaskOptions::keep_result).
+    ///
+    /// A queue keeps this setting until you name it again, so pass zero to turn it off.
+    #[must_use]
+    pub fn keep_results(mut self, time: Duration) -> Self {
+        self.policy.keep_results_ms = Some(milliseconds(time));
+        self
+    }
+
+    /// Lets each [task group](super::TaskOptions::group) run up to `tasks` tasks at the same time. The default
+    /// is 1, and the value is clamped between 1 and 1,000. A queue keeps this setting until you name it again.
+    ///
+    /// Only a group's oldest unfinished tasks may run, so they start in order but can finish in any order. A
+    /// task keeps its place among them while it is delayed, asleep or waiting for a retry. Groups still take
+    /// turns.
+    ///
+    /// Lowering the limit doesn't stop any task in progress, but no attempt starts in a group until it is
+    /// below the new limit.
+    #[must_use]
+    #[doc(alias = "tenant")]
+    pub fn group_concurrency(mut self, tasks: u32) -> Self {
+        self.policy.group_concurrency = Some(tasks.clamp(1, GROUP_CONCURRENCY));
+        self
+    }
+
+    /// Returns how long the queue [keeps results](QueueSettings::keep_results), or `None` if that isn't set.
+    #[must_use]
+    pub fn get_keep_results(&self) -> Option<Duration> {
+        self.policy.keep_results_ms.map(Duration::from_millis)
+    }
+
+    /// Returns the [concurrency of each group](QueueSettings::group_concurrency), or `None` if that isn't set.
+    #[must_use]
+    pub fn get_group_concurrency(&self) -> Option<u32> {
+        self.policy.group_concurrency
+    }
+
     /// Returns the [rate limit](QueueSettings::rate_limit) as a number of attempts and a period, or `None` if
     /// there is no rate limit.
     #[must_use]
@@ -287,6 +335,12 @@ impl fmt::Display for QueueSettings {
         if let Some((tasks, period)) = self.get_rate_limit() {
             write!(f, ", at most {tasks} attempts in {period:?}")?;
         }
+        if let Some(time) = self.get_keep_results() {
+            write!(f, ", results kept for {time:?}")?;
+        }
+        if let Some(tasks) = self.get_group_concurrency() {
+            write!(f, ", {tasks} tasks at once in each group")?;
+        }
         self.get_time_limit().map_or(Ok(()), |limit| write!(f, ", a time limit of {limit:?}"))
     }
 }
@@ -302,6 +356,10 @@ struct Readable {
     timing: Timing,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rate_limit: Option<Rate>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    keep_results_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    group_concurrency: Option<u32>,
 }
 
 impl Serialize for QueueSettings {
@@ -310,7 +368,9 @@ impl Serialize for QueueSettings {
             return self.limits.serialize(serializer);
         }
         let Limits { attempts, patience_ms, capacity } = self.limits;
-        Readable { attempts, patience_ms, capacity, timing: self.timing, rate_limit: self.rate }
+        let Policy { keep_results_ms, group_concurrency } = self.policy;
+        let (timing, rate_limit) = (self.timing, self.rate);
+        Readable { attempts, patience_ms, capacity, timing, rate_limit, keep_results_ms, group_concurrency }
             .serialize(serializer)
     }
 }
@@ -323,13 +383,25 @@ impl<'de> Deserialize<'de> for QueueSettings {
                 ..QueueSettings::default()
             });
         }
-        let Readable { attempts, patience_ms, capacity, timing, rate_limit } =
-            Readable::deserialize(deserializer)?;
-        Ok(QueueSettings { limits: Limits { attempts, patience_ms, capacity }, timing, rate: rate_limit })
+        let Readable {
+            attempts,
+            patience_ms,
+            capacity,
+            timing,
+            rate_limit,
+            keep_results_ms,
+            group_concurrency,
+        } = Readable::deserialize(deserializer)?;
+        Ok(QueueSettings {
+            limits: Limits { attempts, patience_ms, capacity },
+            timing,
+            rate: rate_limit,
+            policy: Policy { keep_results_ms, group_concurrency },
+        })
     }
 }
 
-/// The wire format of [`QueueSettings`] that includes every setting except the rate limit.
+/// The wire format of [`QueueSettings`] that has neither the rate limit nor the [`Policy`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AllSettings(Limits, Timing);
 
@@ -341,11 +413,11 @@ impl From<QueueSettings> for AllSettings {
 
 impl From<AllSettings> for QueueSettings {
     fn from(AllSettings(limits, timing): AllSettings) -> Self {
-        QueueSettings { limits, timing, rate: None }
+        QueueSettings { limits, timing, ..QueueSettings::default() }
     }
 }
 
-/// The wire format of [`QueueSettings`] that includes every setting, including the rate limit.
+/// The wire format of [`QueueSettings`] that includes every setting except the [`Policy`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RatedSettings(AllSettings, Option<Rate>);
 

@@ -116,6 +116,7 @@ async fn the_documents_name_the_metrics_of_a_running_server() {
             "atomix_disk_total_bytes",
             "atomix_queue_completed_tasks_total",
             "atomix_queue_dead_lettered_tasks_total",
+            "atomix_queue_canceled_tasks_total",
             "atomix_queue_dead_tasks",
             "atomix_queue_failed_attempts_total",
             "atomix_queue_oldest_task_seconds",

@@ -83,9 +83,9 @@ pub struct QueueGauges {
     pub longest_wait: Duration,
     pub running: u64,
     pub dead: u64,
-    /// The completed tasks, failed attempts and dead-lettered tasks since this server created the queue or
-    /// loaded it from a snapshot.
-    pub counts: [u64; 3],
+    /// The completed tasks, failed attempts, dead-lettered tasks and canceled tasks since this server created
+    /// the queue or loaded it from a snapshot.
+    pub counts: [u64; 4],
 }
 
 /// One page of queue metrics, sorted by path.

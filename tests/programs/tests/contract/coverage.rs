@@ -37,13 +37,22 @@ const EXEMPT: &[(&str, &str)] = &[
          Taken::returned GroupMember::id GroupMember::status Request::message MapView::len MapView::is_empty Atomix::states \
          *::end MapView::mark_unchanged Request::is_abandoned StreamItem::value Atomix::retries Atomix::session_end \
          TakenTask::attempt TakenTask::span Attempt::id Attempt::number Attempt::is_last Attempt::key Attempt::tick Attempt::is_stopping \
-         Attempt::is_suspect Attempt::group Attempt::header Attempt::headers DistributedTaskQueue::note_outlived \
+         Attempt::is_undo Step::key Attempt::is_suspect Attempt::group Attempt::header Attempt::headers DistributedTaskQueue::note_outlived \
          Atomix::missing_right Atomix::granted_session_timeout",
     ),
     (
         "builds a plain value",
         "QueueSettings::* TaskOptions::* Failure::* Schedule::* Tasks::* Atomix::builder DistributedTaskQueue::worker \
-         Worker::concurrency Worker::grace",
+         Worker::concurrency Worker::grace Worker::returning Worker::undo Worker::undoing DistributedTaskQueue::follow",
+    ),
+    (
+        "builds or reads a local value of a task",
+        "TaskStatus::* TaskHistory::* StepInfo::* StepRefusal::* Dropped::* Policy::* KeySeed::* Complete::new \
+         Assignment::decode JournalRecord::check",
+    ),
+    (
+        "reports a `Failure` that has no effect to check, so the simulation of orders has it",
+        "Attempt::step Attempt::sleep StepWithin::done TakenWithin::done_with",
     ),
     (
         "builds or reads a local value of shards or of a leader",
@@ -62,8 +71,9 @@ const EXEMPT: &[(&str, &str)] = &[
     ("is a part of each row of transactions", "Transaction::new *::within"),
     ("only sets a field, for a gateway", "Transaction::set_key"),
     (
-        "needs the caller of a gateway, so the simulation of gateways has it",
-        "TaskQueueWithin::done_for_caller",
+        "needs the caller of a gateway, so the tests of gateways have it",
+        "TaskQueueWithin::done_for_caller TaskQueueWithin::done_with_for_caller *::finish_step_for_caller \
+         DistributedTaskQueue::begin_step_for_caller DistributedTaskQueue::progress_for_caller",
     ),
     ("only reads or converts the result of a commit", "Deferred::is_ready Deferred::and_then"),
     ("is a read for gateways, so the tests of the HTTP API have it", "DistributedTaskQueue::waited_ms"),

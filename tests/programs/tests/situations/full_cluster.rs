@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use atomix::queue::{Attempt, Dropped, NoResult};
 use atomix::{
-    Atomix, Cluster, Limit, NotDone, QueueSettings, Rate, RateLimitError, ResourceError, Transaction,
+    Atomix, Cluster, Limit, NotDone, QueueError, QueueSettings, Rate, RateLimitError, ResourceError,
+    Transaction,
 };
 use atomix_sim::Result;
 use tokio::time::sleep;
@@ -29,7 +31,7 @@ async fn fill(atomix: &Atomix) -> Result {
 /// Starts after the quota was reached, and takes every step that a typical handler takes.
 async fn work(atomix: Atomix, sent: Arc<AtomicU32>) -> Result {
     let orders = atomix.task_queue::<u32>("/orders", QueueSettings::default().attempts(3)).await?;
-    let handler = async move |order: u32, attempt: atomix::queue::Attempt| {
+    let handler = async move |order: u32, attempt: Attempt| {
         let partner = atomix.rate_limiter("/partners", Rate::per_second(5)).await?;
         partner.acquire("acme", 1).await?;
         assert!(partner.acquire_for(&format!("tenant {order}"), 1, MINUTE).await?.is_permitted());
@@ -85,6 +87,53 @@ async fn every_step_of_a_typical_worker_succeeds_at_the_quota() -> Result {
             (TASKS, 0),
             "{limit}"
         );
+    }
+    Ok(())
+}
+
+// Rule: L35
+#[tokio::test]
+async fn at_the_quota_steps_run_once_and_only_large_results_are_dropped() -> Result {
+    for limit in [Limit::StateMemory, Limit::StateBytes] {
+        let cluster = cluster(limit).await?;
+        let atomix = cluster.client().await?;
+        let tasks =
+            atomix.task_queue::<u32>("/tasks", QueueSettings::default().keep_results(10 * MINUTE)).await?;
+        // The steps of all tasks don't fit in the reserve at once.
+        let submitted = tasks.submit_all(0..TASKS).await?;
+        fill(&atomix).await?;
+        let (steps, ends) = (AtomicU32::new(0), AtomicU32::new(0));
+        let handler = async |task: u32, attempt: Attempt| {
+            let work = async |_| {
+                steps.fetch_add(1, Ordering::Relaxed);
+                Ok("x".repeat(if task < 30 { 200_000 } else { 1 }))
+            };
+            attempt.step("work", work).await?;
+            attempt.progress(&task).await?;
+            attempt.sleep("rest", MINUTE).await?;
+            ends.fetch_add(1, Ordering::Relaxed);
+            let result = "y".repeat(if task < 30 { 1 } else { 10_000 });
+            if task.is_multiple_of(2) {
+                let txn = Transaction::new();
+                attempt.within(&txn).done_with(&result);
+                txn.commit().await?;
+            }
+            Ok(result)
+        };
+        let checks = async {
+            sleep(MINUTE / 2).await;
+            assert_eq!(steps.load(Ordering::Relaxed), 21, "{limit}: 4 MiB of steps fill the reserve");
+            for (task, submitted) in (0..).zip(submitted) {
+                let dropped = Err(QueueError::NoResult(NoResult::Dropped(Dropped::NoRoom)));
+                let expected = if task < 30 { Ok("y".to_owned()) } else { dropped };
+                assert_eq!(tasks.result(submitted.id).await, expected, "{limit}: task {task}");
+            }
+        };
+        tokio::select! {
+            ended = tasks.worker().returning().run(handler) => panic!("the worker ended: {ended:?}"),
+            () = checks => {}
+        }
+        assert_eq!([steps, ends].map(AtomicU32::into_inner), [TASKS; 2], "{limit}");
     }
     Ok(())
 }

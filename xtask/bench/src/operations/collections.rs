@@ -145,6 +145,8 @@ fn queue(stage: Stage, size: u32) -> Scene {
     scene.command(50, "RunNow", me, (BY_KEY, key(it + 1))).gives(true);
     scene.command(52, "Stopping", me, worker.session);
     add_settings_and_extras(&mut scene, count, dead);
+    scene.command(58, "Complete", *worker, (claim.sequence, FIRST, &new)).gives(true);
+    add_steps(&mut scene, count, dead);
     scene.query(13, "Peek", ()).gives(SOME);
     scene.query(14, "Contains", value(it)).gives(true);
     scene.query(14, "Contains, absent", &new).gives(false);
@@ -194,6 +196,38 @@ fn add_settings_and_extras(scene: &mut Scene, count: u32, dead: Index) {
     scene.query(40, "Status", ());
     scene.query(41, "ListExtras", (0_u8, Index::ZERO));
     scene.query(42, "FindExtras", (FIRST, dead)).gives(SOME);
+}
+
+/// Adds the cases for results, steps, undoing and groups.
+fn add_steps(scene: &mut Scene, count: u32, dead: Index) {
+    let me = scene.me;
+    let extras = |group: u32| (Some(key(group)), NONE, false);
+    let grouped = (0..30).map(|number| ((task(count + 1 + number), extras(number % 3)), 1_000_u64));
+    scene.send(me, 62, Vec::from_iter(grouped));
+    // The verdict, the kind of grant and the length of the ticket come before its first fields.
+    let claim = scene.send(me, 57, (FOREVER, 0_u32, false));
+    let (_, _, _, id, token): (u8, u8, u64, Index, Index) = claim.begins();
+    scene.send(me, 59, (token, "begun", 0_u64, NONE));
+    scene.command(57, "ClaimWith", me, (FOREVER, 0_u32, true)).gives(FIRST);
+    scene.command(59, "BeginStep", me, (token, "new", 1_u64, NONE)).gives(FIRST);
+    scene.command(60, "FinishStep", me, (token, "begun", value(0), true)).gives(FIRST);
+    scene.command(61, "SetProgress", me, (token, value(0))).gives(FIRST);
+    scene.command(62, "AddKept", me, vec![((task(count), extras(0)), 1_000_u64)]).gives(FIRST);
+    scene.command(63, "Adjust", me, (HOUR, Some(2_u32), NONE));
+    scene.command(64, "CancelGroup", me, (key(0), NONE)).gives(10_u64);
+    scene.command(65, "AbortWithin", me, (FIRST, id)).gives(true);
+    scene.command(66, "DiscardWithin", me, dead).gives(true);
+    scene.command(67, "SetUndoHandler", me, true).gives(true);
+    scene.command(68, "SkipUndo", me, dead);
+    let journal = Some((1_000_u64, Some(value(0)), [7_u8; 16], vec![("step", FIRST)], NONE));
+    let record = (FIRST, (task(count), extras(0), false, 0_u32, NONE, 0_u64, NONE, NONE), journal);
+    scene.command(69, "ImportWith", me, ([8_u8; 16], 0_u64, vec![&record])).gives(FIRST);
+    scene.command(70, "ImportOnceWith", me, vec![([8_u64; 2], &record)]).gives(FIRST);
+    scene.command(71, "ImportResults", me, vec![(1_u64, 1_000_u64, NONE, 0_u32, NONE)]).gives(1_u64);
+    scene.query(72, "Follow", id).gives(SOME);
+    scene.query(73, "History", id).gives(SOME);
+    scene.query(74, "Policies", ());
+    scene.query(75, "ListGroups", NONE).gives(3_u8);
 }
 
 /// An empty queue, at which many workers wait.

@@ -237,7 +237,8 @@ impl<'a> Parser<'a> {
             Record::Entry { ttl_ms: Some(left), .. } | Record::Value { ttl_ms: Some(left), .. } => {
                 Some(*left)
             }
-            Record::Queued(QueueRecord::Task(record), _) if record.task.delay_ms > 0 => None,
+            Record::Queued(QueueRecord::Task(record), ..) if record.task.delay_ms > 0 => None,
+            Record::Result(result) => Some(result.ttl_ms),
             Record::Settings(setup) if setup.resumes_in_ms.is_some() => None,
             _ => return Ok(()),
         };

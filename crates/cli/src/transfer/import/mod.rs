@@ -8,6 +8,7 @@ mod input;
 mod numbers;
 mod pass;
 mod queues;
+mod results;
 mod singles;
 mod sizes;
 mod tables;

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use atomix::collections::tables::{Maps, MultiMaps, Sets, Table};
+use atomix::queue::op::KeptRecord;
 use atomix::resource::{self, Handle, Sharing};
 use atomix::{Atomix, Session};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -155,8 +156,9 @@ impl<'a> Pass<'a> {
     /// Subtracts the age of the export from a record's TTL. If no time is left, counts the line as expired
     /// and returns `None`.
     pub(super) fn unexpired(&mut self, line: u64, mut record: Record) -> Option<Record> {
-        if let Record::Entry { ttl_ms: Some(left), .. } | Record::Value { ttl_ms: Some(left), .. } =
-            &mut record
+        if let Record::Entry { ttl_ms: Some(left), .. }
+        | Record::Value { ttl_ms: Some(left), .. }
+        | Record::Result(KeptRecord { ttl_ms: left, .. }) = &mut record
             && !self.args.keep_ttls
             && let Some(age) = self.input.facts.age_ms(line)
         {

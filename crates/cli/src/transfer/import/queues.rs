@@ -6,14 +6,16 @@
 
 use atomix::queue::Queue;
 use atomix::queue::op::{
-    Agree, Find, HasOrigins, Import, ImportId, ImportOnce, Imported, Origin, Pause, PauseFor, QueueRecord,
-    QueueStatus, Reconfigure, SCHEDULES, Selector, Status,
+    Adjust, Agree, Find, FullRecord, HasOrigins, Import, ImportId, ImportOnce, ImportOnceWith, ImportWith,
+    Imported, Origin, Pause, PauseFor, Policies, Policy, QueueRecord, QueueStatus, Reconfigure, SCHEDULES,
+    Selector, SetUndoHandler, Status, StepState,
 };
 use atomix::resource::Handle;
 use atomix::{Consistency, QueueSettings};
 use sha2::{Digest, Sha256};
 
 use super::pass::{Found, Pass};
+use super::results;
 use crate::exit::{Result, bail, failure, note};
 use crate::legacy;
 use crate::transfer::record::{QueueSetup, Record};
@@ -34,6 +36,10 @@ struct Summary {
     origins: u64,
     /// The line number of the first task.
     first_task: Option<u64>,
+    /// The number of results, which `records` doesn't include.
+    results: u64,
+    /// Whether any task has steps or other data that version 0.3.0 added.
+    has_journals: bool,
 }
 
 /// How far previous imports of the same input got.
@@ -52,6 +58,10 @@ pub(super) async fn import(pass: &mut Pass<'_>) -> Result {
     let Summary { setup, records, first_task, .. } = summary;
     let queue = pass.open::<Queue>(&None).await?;
     let status = queue.query(&Status {}, Consistency::Linearizable).await?.1;
+    if summary.has_journals {
+        // This query fails during an upgrade, so the import stops before it has written anything.
+        queue.query(&Policies {}, Consistency::Linearizable).await?;
+    }
     let progress = find_progress(pass, &queue, &summary).await?;
     let imported = progress.counted.saturating_add(progress.known_origins).min(records);
     // Apply the settings first, because waiting workers may take the tasks as soon as they are added.
@@ -61,13 +71,17 @@ pub(super) async fn import(pass: &mut Pass<'_>) -> Result {
     let has_others = imported == 0 && status.overview.tasks.iter().any(|tasks| *tasks > 0);
     if let Some(line) = first_task.filter(|_| has_others && !pass.args.append) {
         pass.keep_existing(
-            records,
+            records + summary.results,
             line,
             "already has tasks; use --append to add the imported tasks to \
             them, or --skip-existing to leave the queue as it is",
         );
-        pass.bar.inc(records);
+        pass.bar.inc(records + summary.results);
         return Ok(());
+    }
+    // Add the results first, so that no imported task gets one of their IDs.
+    if summary.results > 0 {
+        results::import(pass, &queue).await?;
     }
     if !pass.is_writing {
         let counts_tasks = summary.tasks > if progress.uses_origins { summary.origins } else { 0 };
@@ -121,13 +135,13 @@ async fn find_progress(pass: &Pass<'_>, queue: &Handle<Queue>, summary: &Summary
 }
 
 fn origin_of(record: &Record) -> Option<Origin> {
-    if let Record::Queued(_, origin) = record { *origin } else { None }
+    if let Record::Queued(_, origin, _) = record { *origin } else { None }
 }
 
 /// Counts the tasks that the queue will skip because it already has a task with the same key.
 async fn taken_keys(pass: &Pass<'_>, queue: &Handle<Queue>) -> Result<u64> {
     let find = |(_, record)| match record {
-        Record::Queued(QueueRecord::Task(record), _) if !record.is_dead && !record.extras.is_rerun => {
+        Record::Queued(QueueRecord::Task(record), ..) if !record.is_dead && !record.extras.is_rerun => {
             Some(queue.query(&Find { task: Selector::Key(record.task.key?) }, Consistency::Linearizable))
         }
         _ => None,
@@ -147,7 +161,8 @@ fn summarize(pass: &Pass<'_>) -> Result<Summary> {
     let mut all = Sha256::new();
     let mut setup = None;
     let mut first_task = None;
-    let [mut records, mut tasks, mut origins] = [0_u64; 3];
+    let [mut records, mut tasks, mut origins, mut results] = [0_u64; 4];
+    let mut has_journals = false;
     let mut last_origin = None;
     let mut ascends = true;
     for record in pass.records() {
@@ -155,7 +170,9 @@ fn summarize(pass: &Pass<'_>) -> Result<Summary> {
         if let Record::Settings(settings) = record {
             setup = Some((line, settings));
         }
-        let Record::Queued(record, origin) = record else { continue };
+        results += u64::from(matches!(record, Record::Result(_)));
+        let Record::Queued(record, origin, journal) = record else { continue };
+        has_journals |= journal.is_some();
         records += 1;
         if matches!(record, QueueRecord::Task(_)) {
             tasks += 1;
@@ -187,7 +204,18 @@ fn summarize(pass: &Pass<'_>) -> Result<Summary> {
         let hash = hash.finalize();
         ImportId(std::array::from_fn(|place| hash[place]))
     });
-    Ok(Summary { setup, id_of_file, id_of_rest, id_of_all, records, tasks, origins, first_task })
+    Ok(Summary {
+        setup,
+        id_of_file,
+        id_of_rest,
+        id_of_all,
+        records,
+        tasks,
+        origins,
+        first_task,
+        results,
+        has_journals,
+    })
 }
 
 /// Rejects the input if two lines have the same origin, because the queue would skip the second one.
@@ -218,7 +246,7 @@ async fn set_up(
     line: u64,
     setup: QueueSetup,
 ) -> Result {
-    let QueueSetup { settings, is_configured, is_paused, resumes_in_ms } = setup;
+    let QueueSetup { settings, is_configured, is_paused, resumes_in_ms, policy, has_undo_handler } = setup;
     let passed = pass.input.facts.age_ms(line).unwrap_or_default();
     let pause_ms = resumes_in_ms.unwrap_or_default().saturating_sub(passed);
     let has_none = status.settings == QueueSettings::default().into() && !status.overview.is_configured;
@@ -226,9 +254,18 @@ async fn set_up(
     // An import can pause a queue, but never resumes one.
     let needs_pause = (is_paused || pause_ms > 0) && !status.is_paused;
     let needs_settings = status.settings != settings || (is_configured && !status.overview.is_configured);
-    let found = if !needs_pause && !needs_settings {
+    // These settings only change if the input names them.
+    let (found_policy, had_undo_handler) = if policy != Policy::default() || has_undo_handler {
+        queue.query(&Policies {}, Consistency::Linearizable).await?.1
+    } else {
+        Default::default()
+    };
+    let needs_policy = policy.or(found_policy) != found_policy;
+    let needs_undo_handler = has_undo_handler && !had_undo_handler;
+    let replaces_policy = policy.or(found_policy) != found_policy.or(policy);
+    let found = if !needs_pause && !needs_settings && !needs_policy && !needs_undo_handler {
         Found::Same
-    } else if is_untouched {
+    } else if !replaces_policy && (is_untouched || !needs_pause && !needs_settings) {
         Found::Nothing
     } else {
         Found::Other
@@ -241,6 +278,14 @@ async fn set_up(
     } else if needs_pause {
         queue.command(&PauseFor { ms: pause_ms }).await?;
     }
+    if needs_undo_handler {
+        queue.command(&SetUndoHandler { is_on: true }).await?;
+    }
+    if needs_policy {
+        // Only a command that configures the queue can replace the values of a configured queue.
+        let settings = status.overview.is_configured.then_some(settings);
+        queue.command(&Adjust { policy, settings }).await?;
+    }
     if is_configured || queue.command(&Agree { settings }).await?.1 != settings {
         queue.command(&Reconfigure { settings }).await?;
     }
@@ -252,12 +297,18 @@ async fn add(pass: &Pass<'_>, queue: &Handle<Queue>, progress: &Progress) -> Res
     for batch in pass.batches() {
         let mut queued = Vec::new();
         for (line, record) in batch? {
-            let Record::Queued(mut record, origin) = record else { continue };
+            let Record::Queued(mut record, origin, mut journal) = record else { continue };
+            let passed = pass.input.facts.age_ms(line).unwrap_or_default();
+            for (_, state) in journal.iter_mut().flat_map(|journal| &mut journal.steps) {
+                if let StepState::Sleep(left) = state {
+                    *left = left.saturating_sub(passed);
+                }
+            }
             if let QueueRecord::Task(record) = &mut record {
-                let passed = pass.input.facts.age_ms(line).unwrap_or_default();
                 record.task.delay_ms = record.task.delay_ms.saturating_sub(passed);
             }
-            queued.push((origin.filter(|_| progress.uses_origins), record));
+            queued
+                .push((origin.filter(|_| progress.uses_origins), (record, journal.map(|journal| *journal))));
         }
         for run in queued.chunk_by(|one, next| one.0.is_some() == next.0.is_some()) {
             let origins = Vec::from_iter(run.iter().filter_map(|(origin, _)| *origin));
@@ -278,11 +329,17 @@ async fn add_counted(
     queue: &Handle<Queue>,
     progress: &Progress,
     first: u64,
-    records: Vec<QueueRecord>,
+    records: Vec<FullRecord>,
 ) -> Result {
     let end = first + records.len() as u64;
     if end > progress.counted {
-        let total = queue.command(&Import { import: progress.import, first, records }).await?.1;
+        let import = progress.import;
+        let (_, total) = if records.iter().any(|(_, journal)| journal.is_some()) {
+            queue.command(&ImportWith { import, first, records }).await?
+        } else {
+            let records = records.into_iter().map(|(record, _)| record).collect();
+            queue.command(&Import { import, first, records }).await?
+        };
         if total.map_err(|refusal| failure!("{refusal}"))? < end {
             bail!(
                 "the queue lost track of this import's progress, because too many other imports ran in the \
@@ -293,14 +350,19 @@ async fn add_counted(
     Ok(())
 }
 
-async fn add_once(queue: &Handle<Queue>, origins: Vec<Origin>, records: Vec<QueueRecord>) -> Result {
+async fn add_once(queue: &Handle<Queue>, origins: Vec<Origin>, records: Vec<FullRecord>) -> Result {
     // Filter out the tasks that were already imported. The queue would skip them anyway, but if the cluster
     // is at its quota, it would reject the whole command.
     let known = queue.query(&HasOrigins { origins: origins.clone() }, Consistency::Linearizable).await?.1;
     let new = origins.into_iter().zip(records).zip(known).filter(|(_, is_known)| !is_known);
     let records = Vec::from_iter(new.map(|(record, _)| record));
-    if !records.is_empty() {
-        queue.command(&ImportOnce { records }).await?.1.map_err(|refusal| failure!("{refusal}"))?;
-    }
-    Ok(())
+    let (_, reply) = if records.is_empty() {
+        return Ok(());
+    } else if records.iter().any(|(_, (_, journal))| journal.is_some()) {
+        queue.command(&ImportOnceWith { records }).await?
+    } else {
+        let records = records.into_iter().map(|(origin, (record, _))| (origin, record)).collect();
+        queue.command(&ImportOnce { records }).await?
+    };
+    reply.map_err(|refusal| failure!("{refusal}"))
 }

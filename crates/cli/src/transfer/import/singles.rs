@@ -22,7 +22,7 @@ pub(super) async fn import(pass: &mut Pass<'_>) -> Result {
         Record::Permits(permits) => set_permits(pass, line, permits).await,
         Record::Latch { count, left } => count_down(pass, line, count, left).await,
         Record::Layout { layout, is_set } => lay_out(pass, line, layout, is_set).await,
-        Record::Entry { .. } | Record::Settings(_) | Record::Queued(..) => Ok(()),
+        Record::Entry { .. } | Record::Settings(_) | Record::Queued(..) | Record::Result(_) => Ok(()),
     }
 }
 

@@ -201,11 +201,12 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
     pub fn inspect(&self) -> impl Future<Output = Result<Inspection, QueueError>> + Send + use<T> {
-        let status = status(self.queue.handle());
+        let (status, policy) = (status(self.queue.handle()), tasks::policy(self.queue.handle()));
         async move {
             let QueueStatus { overview, settings, .. } = status.await?;
+            let settings = super::QueueSettings { policy: policy.await?, ..settings.into() };
             let [ready, in_hand, dead] = overview.tasks;
-            Ok(Inspection { settings: settings.into(), ready, in_hand, dead })
+            Ok(Inspection { settings, ready, in_hand, dead })
         }
     }
 

@@ -9,6 +9,7 @@ use atomix_resource::delegation::REQUEST;
 use atomix_resource::encoding::{EncodingError, decode_value};
 use atomix_resource::transaction::{Deferred, Scope};
 use atomix_resource::{Handle, Index, Reason, ResourceError, Sequence, Transaction, TransactionError};
+use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -16,9 +17,13 @@ use super::capacity::{Demand, Oversized};
 use super::tasks::TaskOptions;
 use super::traces::Submission;
 use super::worker::room::note_submission;
+use super::worker::{EncodedResult, encode_result};
 use super::{encoded, read};
 use crate::queue::error::QueueError;
-use crate::queue::op::{Add, Cancel, Done, Enqueue, Inspect, Peek, Pop, Rejected, Selector, Submitted};
+use crate::queue::op::{
+    AbortWithin, Add, AddKept, Cancel, Complete, DiscardWithin, Done, Dropped, Enqueue, FinishStep, Inspect,
+    Peek, Pop, Rejected, Selector, Submitted,
+};
 use crate::queue::state::Queue;
 
 /// A handle for reading and changing a queue as part of a [transaction](atomix_resource::transaction).
@@ -97,11 +102,16 @@ impl<T: Serialize + DeserializeOwned> QueueWithin<'_, T> {
             Ok((task, extras)) if extras.is_empty() => {
                 self.scope.explained_effect(method, &Enqueue { tasks: vec![task] }, explain)
             }
+            Ok(task) if task.1.keep_ms > 0 => {
+                self.scope.explained_effect(method, &AddKept::of(vec![task]), explain)
+            }
             Ok(task) => self.scope.explained_effect(method, &Add { tasks: vec![task] }, explain),
             Err(error) => self.scope.fail_effect(method, error),
         };
-        if let Some(task) = traced {
-            self.scope.prefer(&all, &Add { tasks: vec![task] });
+        match traced {
+            Some(task) if task.1.keep_ms > 0 => self.scope.prefer(&all, &AddKept::of(vec![task])),
+            Some(task) => self.scope.prefer(&all, &Add { tasks: vec![task] }),
+            None => {}
         }
         all.and_then(|mut all| {
             all.pop().ok_or_else(|| EncodingError::new("the reply doesn't contain a task ID"))
@@ -166,6 +176,28 @@ impl<T: Serialize + DeserializeOwned> TaskQueueWithin<'_, T> {
         self.0.scope.effect("cancel_by_key", &Cancel { task: Selector::Key(key.into()) })
     }
 
+    /// [Aborts](crate::DistributedTaskQueue::abort) the task with the given ID when the transaction commits. The
+    /// result is `false` if the task is dead or no longer in the queue.
+    ///
+    /// The commit fails until the cluster has finished upgrading to version 0.3.0. The same goes for
+    /// `abort_by_key` and `discard`.
+    pub fn abort(&self, id: Index) -> Deferred<bool> {
+        self.0.scope.effect("abort", &AbortWithin { task: Selector::Id(id) })
+    }
+
+    /// [Aborts](crate::DistributedTaskQueue::abort_by_key) the task with the given deduplication key when the
+    /// transaction commits. The result is `false` if no task with that key is waiting or in progress.
+    pub fn abort_by_key(&self, key: &str) -> Deferred<bool> {
+        change_demand(&self.0.scope, self.0.queue, |demand| demand.cancel_by_key(key));
+        self.0.scope.effect("abort_by_key", &AbortWithin { task: Selector::Key(key.into()) })
+    }
+
+    /// [Discards](crate::DistributedTaskQueue::discard) the dead task with the given ID when the transaction
+    /// commits. The result is `false` if there is no such task, or if it still needs undoing.
+    pub fn discard(&self, id: Index) -> Deferred<bool> {
+        self.0.scope.effect("discard", &DiscardWithin { item: id })
+    }
+
     /// Completes the task with the fencing token `token` when the transaction commits. The HTTP gateway uses
     /// this method for tasks that its callers hold.
     ///
@@ -173,9 +205,59 @@ impl<T: Serialize + DeserializeOwned> TaskQueueWithin<'_, T> {
     /// transaction.
     #[doc(hidden)]
     pub fn done_for_caller(&self, token: Index) {
+        self.complete_for_caller(token, None);
+    }
+
+    /// Like `done_for_caller`, but also reports the task's encoded result.
+    #[doc(hidden)]
+    pub fn done_with_for_caller(&self, token: Index, result: Result<Bytes, Dropped>) {
+        self.complete_for_caller(token, Some(result.and_then(Dropped::check)));
+    }
+
+    fn complete_for_caller(&self, token: Index, result: Option<EncodedResult>) {
         const LOST: &str = "no HTTP API session holds a task with this token";
         self.0.scope.act_for_delegated(token);
-        drop(self.0.scope.sure_effect("done", &Done { request: REQUEST }, LOST));
+        drop(complete(&self.0.scope, REQUEST, result, LOST));
+    }
+
+    /// Stores the encoded output of a step when the transaction commits. This is the gateway's equivalent of
+    /// [`StepWithin::done`](crate::queue::StepWithin::done).
+    #[doc(hidden)]
+    pub fn finish_step_for_caller(&self, token: Index, name: &str, output: Bytes) {
+        drop(finish_step(&self.0.scope, token, name, output));
+    }
+}
+
+/// Adds the write that completes a task. The commit leaves out a result for which there is no space.
+fn complete(
+    scope: &Scope<'_, Queue>,
+    request: Sequence,
+    result: Option<EncodedResult>,
+    lost: &'static str,
+) -> Deferred<bool> {
+    match result {
+        None => scope.sure_effect("done", &Done { request }, lost),
+        Some(result @ Err(_)) => scope.sure_effect("done", &Complete { request, result }, lost),
+        Some(result) => {
+            let done = scope.sure_effect("done", &Complete { request, result: Err(Dropped::NoRoom) }, lost);
+            scope.prefer_within_quota(&done, &Complete { request, result });
+            done
+        }
+    }
+}
+
+/// Adds the write that stores a step's output.
+pub(super) fn finish_step(
+    scope: &Scope<'_, Queue>,
+    token: Index,
+    name: &str,
+    output: Bytes,
+) -> Deferred<Option<Bytes>> {
+    match FinishStep::new(token, name, output, true) {
+        Ok(finish) => scope.explained_effect("step", &finish, |refusal| {
+            refusal().map(|refusal| Reason::keeping(refusal.to_string(), QueueError::Step(refusal)))
+        }),
+        Err(refusal) => scope.fail_effect("step", ResourceError::with_effect_of(&QueueError::Step(refusal))),
     }
 }
 
@@ -209,12 +291,25 @@ impl TakenWithin<'_> {
     ///
     /// Once the transaction has committed, the task is complete even if the handler then returns an error.
     pub fn done(&self) {
+        self.complete(None);
+    }
+
+    /// Like [`done`](Self::done), but also reports the task's [result](crate::DistributedTaskQueue::result). The
+    /// value that the handler returns afterward is ignored.
+    ///
+    /// If the result [can't be stored](Dropped), the transaction commits without it. The commit fails until the
+    /// cluster has finished upgrading to version 0.3.0.
+    pub fn done_with<R: Serialize + ?Sized>(&self, result: &R) {
+        self.complete(Some(encode_result(result)));
+    }
+
+    fn complete(&self, result: Option<EncodedResult>) {
         const LOST: &str = "this client no longer holds the task";
         let done = match &self.queue {
             Ok(queue) => {
                 let scope = queue.within(self.transaction);
                 change_demand(&scope, queue, Demand::complete_task);
-                scope.sure_effect("done", &Done { request: self.request }, LOST)
+                complete(&scope, self.request, result, LOST)
             }
             Err((queue, ended)) => queue.within(self.transaction).fail_effect("done", ended.clone()),
         };

@@ -1,6 +1,7 @@
 //! Arguments and responses of the operations that were added in version 0.1.3 or later.
 
 use atomix_resource::Index;
+use atomix_resource::encoding::{EncodingError, decode_postcard};
 use serde::{Deserialize, Serialize};
 
 use super::{NAME_BYTES, NewTask, Overview, RatedSettings, Rejected};
@@ -14,7 +15,8 @@ const BYTES_PER_HEADER: usize = 16;
 /// The options of a task that aren't part of [`NewTask`]: its group, its headers and whether it is a rerun.
 ///
 /// When a task is delivered, its extras are encoded after the [`Ticket`](super::Ticket), where older workers
-/// ignore them. They can be followed by the number of milliseconds for which the task had been due.
+/// ignore them. They can be followed by the number of milliseconds for which the task had been due, and
+/// then by `true` if the worker must undo the task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Extras {
     /// The name of the task's group, if it has one. The tasks in a group run one at a time.
@@ -23,6 +25,10 @@ pub struct Extras {
     pub headers: Vec<(String, String)>,
     /// Whether to add the task even if another task with the same key is in progress.
     pub is_rerun: bool,
+    /// How long to keep the task's result, in milliseconds. Only clients use this field, because
+    /// [`AddKept`](super::AddKept) carries the time separately.
+    #[serde(skip)]
+    pub keep_ms: u64,
 }
 
 impl Extras {
@@ -66,6 +72,16 @@ pub struct Assignment {
     pub extras: Extras,
 }
 
+impl Assignment {
+    /// Decodes the details of a delegated session's grant. The flag says whether the holder must undo the task.
+    ///
+    /// # Errors
+    /// Returns an error if the bytes aren't an assignment.
+    pub fn decode(details: &[u8]) -> Result<(Assignment, bool), EncodingError> {
+        decode_postcard(details).or_else(|_| Ok((decode_postcard(details)?, false)))
+    }
+}
+
 /// Tracks the progress of a bulk operation on dead tasks, such as reviving all of them. The cursor describes
 /// the range of tasks that remain to be processed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,4 +114,16 @@ pub struct QueueStatus {
     pub is_paused: bool,
     /// How long the oldest waiting task has waited since it became due, in milliseconds.
     pub longest_wait_ms: u64,
+}
+
+/// A task group that has unfinished tasks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct GroupInfo {
+    /// The group's name.
+    pub name: String,
+    /// The number of the group's tasks that are in progress.
+    pub running: u64,
+    /// The number of the group's tasks that are waiting, including delayed ones.
+    pub waiting: u64,
 }

@@ -5,6 +5,7 @@
 
 mod extras;
 mod import;
+mod journal;
 mod tasks;
 
 use atomix_resource::grant::{GrantEvent, Verdict, Wait};
@@ -16,6 +17,7 @@ use thiserror::Error;
 pub use self::extras::*;
 #[doc(hidden)]
 pub use self::import::*;
+pub use self::journal::*;
 pub use self::tasks::*;
 use super::settings::QueueSettings;
 pub use super::settings::{AllSettings, RatedSettings};
@@ -145,6 +147,47 @@ operations! {
         ///
         /// The request is rejected if the task isn't tracked, or if another request is already waiting for it.
         55: AwaitOutcome(task: Index) -> Verdict<Given> [without_data],
+        /// Like [`Claim`], for a worker that knows steps. Only such a worker receives a task that has any.
+        ///
+        /// If `undoes` is set, the worker also receives tasks that need undoing, and the queue has an undo
+        /// handler from now on.
+        57: ClaimWith(wait: Wait, reader: Reader, undoes: bool) -> Verdict<Given> [frees],
+        /// Like [`Done`], but also reports the task's encoded result, or the reason why it is missing.
+        58: Complete(request: Sequence, result: Result<Bytes, Dropped>) -> bool [in_transactions],
+        /// Begins a step of the attempt with this fencing token. With `sleep_ms`, the step is a sleep.
+        ///
+        /// An attempt can use each name once. A command with the same `call` number counts as a retry.
+        59: BeginStep(token: Index, name: String, call: u64, sleep_ms: Option<u64>) -> Result<Begun, StepRefusal>,
+        /// Stores the output of a step. If the step already has an output, this command returns that one
+        /// instead, or is rejected if `must_be_first` is set.
+        60: FinishStep(token: Index, name: String, output: Bytes, must_be_first: bool) -> Result<Option<Bytes>, StepRefusal> [without_data, in_transactions],
+        /// Replaces the progress of the task that the attempt with this fencing token holds.
+        61: SetProgress(token: Index, value: Bytes) -> Result<(), StepRefusal> [without_data],
+        /// Like [`Add`], but each task comes with the milliseconds for which its result must be kept. Unless
+        /// that is zero, the task is also tracked, as with [`AddTracked`].
+        62: AddKept(tasks: Vec<((NewTask, Extras), u64)>) -> Result<Vec<Submitted>, Rejected> [in_transactions],
+        /// Changes the settings that `policy` names, and returns the resulting policy.
+        ///
+        /// With `settings`, the command also has the effect of [`Reconfigure`]. Without them, it comes from a
+        /// client that is opening the queue, and doesn't replace any value of a queue that was configured.
+        63: Adjust(policy: Policy, settings: Option<RatedSettings>) -> Policy [without_data],
+        /// Applies [`Cancel`] to the next batch of a group's waiting tasks, continuing from the given cursor.
+        64: CancelGroup(group: String, from: Option<Cursor>) -> BulkProgress [frees],
+        /// The form of [`Abort`] that is allowed in transactions.
+        65: AbortWithin(task: Selector) -> bool [frees, in_transactions],
+        /// The form of [`Discard`] that is allowed in transactions.
+        66: DiscardWithin(item: Index) -> bool [frees, in_transactions],
+        /// Sets whether the queue has an undo handler. Returns whether this changed the queue's state.
+        67: SetUndoHandler(is_on: bool) -> bool [frees],
+        /// Gives up on undoing a task. Returns whether the task needed undoing.
+        68: SkipUndo(task: Index) -> bool [frees],
+        /// Like [`Import`], but each task can have a journal.
+        69: ImportWith(import: ImportId, first: u64, records: Vec<FullRecord>) -> Result<u64, Rejected>,
+        /// Like [`ImportOnce`], but each task can have a journal.
+        70: ImportOnceWith(records: Vec<(Origin, FullRecord)>) -> Result<(), Rejected>,
+        /// Adds up to [`BATCH_TASKS`] kept results under their original IDs, skipping the IDs that the queue
+        /// already knows. Returns how many were added.
+        71: ImportResults(results: Vec<KeptRecord>) -> u64,
     }
     queries {
         /// Returns the first available item without removing it.
@@ -190,6 +233,15 @@ operations! {
         /// Returns the IDs from `first` to `last` of the tasks that [`Abort`] stopped, but whose attempts
         /// haven't ended yet.
         56: Aborted(first: Index, last: Index) -> Vec<Index>,
+        /// Returns a task's state, progress, outcome and result, or `None` if the queue doesn't know the task.
+        72: Follow(task: Index) -> Option<Report>,
+        /// Returns the errors and steps of a task that is in the queue.
+        73: History(task: Index) -> Option<HistoryRecord>,
+        /// Returns the queue's [`Policy`], and whether the queue has an undo handler.
+        74: Policies() -> (Policy, bool),
+        /// Returns the groups that follow the one named `after`, as many as fit in one response. An empty list
+        /// means that there are no more.
+        75: ListGroups(after: Option<String>) -> Vec<GroupInfo>,
     }
     close { 17 }
 }

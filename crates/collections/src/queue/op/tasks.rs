@@ -71,6 +71,9 @@ pub enum Rejected {
         "not done: a task's headers are larger than {HEADER_BYTES} bytes; put large data in the task itself"
     )]
     HeadersTooLarge,
+    /// An imported task's steps or progress exceed their limits.
+    #[error("not done: a task's steps or progress exceed their limits, or a step has no name")]
+    BadJournal,
 }
 
 impl HasEffect for Rejected {

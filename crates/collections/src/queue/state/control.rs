@@ -16,7 +16,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Queue, decide};
-use crate::queue::op::{Abort, Aborted, Outcome, PauseFor, Reader, ResumesIn, RunNow};
+use crate::queue::op::{Abort, AbortWithin, Aborted, PauseFor, Reader, ResumesIn, RunNow};
 use crate::queue::settings::milliseconds;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -37,7 +37,7 @@ impl Queue {
     /// in one of these states.
     fn abort(&mut self, cx: &mut Context<'_>, id: Index) -> bool {
         let Some(&owner) = self.owners.get(&id).filter(|_| self.in_hand.contains_key(&id)) else {
-            return self.remove_waiting(cx, id).is_some();
+            return self.cancel_waiting(cx, id);
         };
         if self.control.aborted.insert(id, ()).is_none() {
             if let Some(lease) = self.grants.get(&owner).and_then(|grant| grant.lease) {
@@ -53,7 +53,7 @@ impl Queue {
     pub(super) fn finish_abort(&mut self, cx: &mut Context<'_>, owner: Caller) -> bool {
         let aborted = self.grants.get(&owner).and_then(|grant| self.control.aborted.remove(&grant.task));
         let Some((id, task)) = aborted.and_then(|()| self.take_from(cx, owner)) else { return false };
-        self.remove(cx, id, task, Outcome::Removed);
+        self.cancel(cx, id, task);
         true
     }
 
@@ -96,6 +96,12 @@ impl Apply<Abort> for Queue {
     }
 }
 
+impl Apply<AbortWithin> for Queue {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, AbortWithin { task }: AbortWithin) -> bool {
+        self.apply(cx, Abort { task })
+    }
+}
+
 impl Answer<Aborted> for Queue {
     fn answer(&self, _: &QueryContext, Aborted { first, last }: Aborted) -> Vec<Index> {
         self.control.aborted.range(first..).map(|(id, ())| *id).take_while(|id| *id <= last).collect()
@@ -109,6 +115,9 @@ impl Apply<RunNow> for Queue {
         for id in self.select_all(&task) {
             let Some(mut task) = self.waiting.remove(id) else { continue };
             task.details.due = task.details.due.min(cx.time());
+            if task.has_steps() {
+                task.journal_mut().end_sleeps(cx.time());
+            }
             self.waiting.insert(id, task);
             is_waiting = true;
         }

@@ -8,7 +8,8 @@ use super::Queue;
 use super::items::page;
 use super::task::Task;
 use crate::queue::op::{
-    BATCH_TASKS, BulkProgress, Cursor, Dead, Discard, DiscardAll, Item, Outcome, Revive, ReviveAll,
+    BATCH_TASKS, BulkProgress, Cursor, Dead, Discard, DiscardAll, DiscardWithin, Item, Outcome, Revive,
+    ReviveAll,
 };
 
 impl Queue {
@@ -17,7 +18,14 @@ impl Queue {
         if key.is_some_and(|key| self.keys.get(key).is_some()) {
             return false;
         }
-        let Some(mut task) = self.dead.remove(&id) else { return false };
+        let undo = self.dead.get(&id).and_then(Task::undo);
+        if undo.is_some_and(|undo| undo.record.has_started || undo.record.is_removed) {
+            return false;
+        }
+        let Some(mut task) = self.remove_dead(id) else { return false };
+        if task.undo().is_some() {
+            task.journal_mut().undo = None;
+        }
         task.item.attempts = 0;
         // The due time can be in the future, for example if the attempt timed out and the worker then
         // reported a permanent failure during the task's backoff.
@@ -28,7 +36,10 @@ impl Queue {
     }
 
     fn discard(&mut self, cx: &mut Context<'_>, id: Index) -> bool {
-        let Some(task) = self.dead.remove(&id) else { return false };
+        if self.undos.has_handler && self.dead.get(&id).is_some_and(Task::needs_undo) {
+            return false;
+        }
+        let Some(task) = self.remove_dead(id) else { return false };
         self.remove(cx, id, task, Outcome::Removed);
         true
     }
@@ -79,6 +90,12 @@ impl Apply<ReviveAll> for Queue {
 
 impl Apply<Discard> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Discard { item: id }: Discard) -> bool {
+        self.discard(cx, id)
+    }
+}
+
+impl Apply<DiscardWithin> for Queue {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, DiscardWithin { item: id }: DiscardWithin) -> bool {
         self.discard(cx, id)
     }
 }

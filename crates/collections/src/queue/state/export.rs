@@ -14,22 +14,25 @@ use super::control::Control;
 use super::grants::Grant;
 use super::health::Health;
 use super::import::Origins;
+use super::journal::Journal;
 use super::outcomes::Outcomes;
 use super::pacing::Pacing;
 use super::snapshot::{BoundedWaitsForm, ControlForm, LastAttemptsForm};
+use super::snapshot_steps::Head;
 use super::task::{Additions, Details, Task};
 use crate::queue::QueueSettings;
-use crate::queue::op::{ImportId, Item, QueueRecord, Span};
-use crate::queue::settings::Timing;
+use crate::queue::op::{
+    FullRecord, ImportId, Item, Kept, KeptRecord, QueueRecord, Span, TaskRecord, UndoRecord,
+};
 
 type Read<T> = Result<T, RestoreError>;
 /// An exported record, with its ID if it is a task or `None` if it is a schedule.
-type Record = (Option<Index>, QueueRecord);
+type Record = (Option<Index>, FullRecord);
 type Items = Box<dyn Iterator<Item = Read<(Index, Item)>>>;
 
 /// The contents of a queue, as read from a snapshot for an export.
 #[derive(Debug)]
-pub struct StoredQueue<I> {
+pub struct StoredQueue<I, R> {
     /// The queue's settings.
     pub settings: QueueSettings,
     /// Whether the settings were set with `configure`. If they were, opening the queue doesn't replace them.
@@ -41,14 +44,19 @@ pub struct StoredQueue<I> {
     /// An iterator that yields the queue's tasks in order of ID, and then its schedules. Tasks that were in
     /// progress are reported as waiting, unless they were aborted.
     pub records: I,
+    /// Whether the queue has an undo handler.
+    pub has_undo_handler: bool,
+    /// An iterator that yields the results that the queue keeps.
+    pub results: R,
 }
 
 /// Reads all tasks in one state (waiting, in progress or dead). A snapshot stores each task's `Item`,
-/// `Details` and `Additions` in three separate lists, which this reader joins.
+/// `Details`, `Additions` and `Journal` in four separate lists, which this reader joins.
 struct Tasks {
     items: Peekable<Items>,
     details: StoredList<Details>,
     additions: Peekable<StoredList<(Index, Additions)>>,
+    journals: Peekable<StoredList<(Index, Journal)>>,
     is_dead: bool,
 }
 
@@ -63,6 +71,7 @@ impl Tasks {
             items: items.peekable(),
             details: queue.no_list(),
             additions: queue.no_list().peekable(),
+            journals: queue.no_list().peekable(),
             is_dead,
         }
     }
@@ -80,37 +89,23 @@ impl Tasks {
         if let Some((_, additions)) = additions.transpose()? {
             *task.additions_mut() = additions;
         }
-        Ok(Some((Some(id), QueueRecord::Task(task.exported(self.is_dead, now)))))
+        let journal = self.journals.next_if(|next| !next.as_ref().is_ok_and(|(later, _)| *later > id));
+        let journal = journal.transpose()?.map(|(_, journal)| journal.exported(now));
+        Ok(Some((Some(id), (QueueRecord::Task(task.exported(self.is_dead, now)), journal))))
     }
 }
 
-/// Reads a queue's settings, tasks and schedules from a snapshot.
+/// Reads a queue's settings, tasks, schedules and results from a snapshot.
 ///
 /// `now` is the cluster time of the snapshot, from which the tasks' ages and remaining delays are calculated.
 ///
 /// # Errors
 /// Returns an error if the stored bytes aren't a valid queue.
 pub fn stored_queue(
-    queue: Stored,
-    now: ClusterTime,
-) -> Read<StoredQueue<impl Iterator<Item = Read<QueueRecord>>>> {
-    let StoredQueue { settings, is_configured, is_paused, resumes_in, records } =
-        stored_queue_with_ids(queue, now)?;
-    let records = records.map(|read| read.map(|(_, record)| record));
-    Ok(StoredQueue { settings, is_configured, is_paused, resumes_in, records })
-}
-
-/// Reads a queue's settings, tasks and schedules from a snapshot, along with the ID of each task.
-///
-/// The records are those of [`stored_queue`], each paired with its task ID, or with `None` for a schedule.
-///
-/// # Errors
-/// Returns an error if the stored bytes aren't a valid queue.
-pub fn stored_queue_with_ids(
     mut queue: Stored,
     now: ClusterTime,
-) -> Read<StoredQueue<impl Iterator<Item = Read<Record>>>> {
-    let mut settings = QueueSettings { limits: queue.read()?, timing: Timing::default(), rate: None };
+) -> Read<StoredQueue<impl Iterator<Item = Read<Record>>, impl Iterator<Item = Read<KeptRecord>>>> {
+    let mut settings = QueueSettings { limits: queue.read()?, ..QueueSettings::default() };
     let waiting = queue.list()?;
     let in_hand: Vec<(Caller, (Index, Item))> = queue.read()?;
     let in_hand = BTreeMap::from_iter(in_hand.into_iter().map(|(_, task)| task));
@@ -144,17 +139,45 @@ pub fn stored_queue_with_ids(
     let resumes_in = pause_end.remaining(&(), now);
     let is_paused = pacing.is_paused && resumes_in.is_none();
 
+    let mut head = Head::default();
+    let mut results = queue.no_list::<(Index, (ClusterTime, Kept))>();
+    if has_more(&mut queue)? {
+        head = queue.read()?;
+        for tasks in &mut states {
+            tasks.journals = queue.list()?.peekable();
+        }
+        results = queue.list()?;
+    }
+    settings.policy = head.policy;
+    let has_undo_handler = head.has_undo_handler;
+
     let tasks = iter::from_fn(move || {
         let candidates = states.iter_mut().filter_map(|tasks| Some((tasks.next_id()?, tasks)));
         candidates.min_by_key(|(id, _)| *id)?.1.next(now).transpose()
     });
-    let tasks = tasks.filter(move |read| !matches!(read, Ok((Some(id), _)) if aborted.contains_key(id)));
+    let tasks = tasks.filter_map(move |read| match read {
+        Ok((Some(id), record)) if aborted.contains_key(&id) => {
+            Some(Ok((Some(id), to_be_undone(record).filter(|_| has_undo_handler)?)))
+        }
+        other => Some(other),
+    });
     let schedules = extension.schedules.into_iter().map(move |(name, record)| {
         let local = local_ticks.remove(&name).unwrap_or_default();
-        Ok((None, QueueRecord::Schedule(name, record, local)))
+        Ok((None, (QueueRecord::Schedule(name, record, local), None)))
     });
-    let is_configured = extension.is_configured;
-    Ok(StoredQueue { settings, is_configured, is_paused, resumes_in, records: tasks.chain(schedules) })
+    let results = results.map(move |read| {
+        read.map(|(id, (end, kept))| KeptRecord { id, ttl_ms: end.0.saturating_sub(now.0), kept })
+    });
+    let (is_configured, records) = (extension.is_configured, tasks.chain(schedules));
+    Ok(StoredQueue { settings, is_configured, is_paused, resumes_in, has_undo_handler, records, results })
+}
+
+/// Converts an aborted task into one that waits to be undone. Returns `None` if it has no steps.
+fn to_be_undone(record: FullRecord) -> Option<FullRecord> {
+    let (QueueRecord::Task(task), Some(mut journal)) = record else { return None };
+    journal.undo = Some(UndoRecord { is_removed: true, ..UndoRecord::default() });
+    (!journal.steps.is_empty())
+        .then_some((QueueRecord::Task(TaskRecord { is_dead: true, ..task }), Some(journal)))
 }
 
 /// Skips the optional fields that an export doesn't need, and reads the one that follows them.

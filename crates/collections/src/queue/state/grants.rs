@@ -11,10 +11,11 @@ use atomix_resource::grant::{Refusal, Verdict, Wait};
 use atomix_resource::{Caller, ClusterTime, CommandContext, Context, Feature, Index, limits};
 use serde::{Deserialize, Serialize};
 
+use super::claimer::Claimer;
 use super::measuring::waited_ms;
 use super::task::Task;
 use super::{BYTES_PER_ENTRY, Queue, decide};
-use crate::queue::op::{Assignment, Extras, Given, Item, Reader, Retry, Returned, Ticket};
+use crate::queue::op::{Assignment, Extras, Given, Item, Reader, Retry, Returned, TaskState, Ticket};
 use crate::queue::settings::Timing;
 
 /// How long to wait before retrying delivery to a request that was skipped. This applies if the request's
@@ -81,17 +82,16 @@ impl Lease {
 }
 
 impl Queue {
-    /// Handles a request for a task. For a `Claim`, `claim` identifies the type that the worker decodes tasks
-    /// into. For a `Take`, it is `None`.
+    /// Handles a request for a task. For a `Claim`, `claim` describes the worker. For a `Take`, it is `None`.
     pub(super) fn request(
         &mut self,
         cx: &mut CommandContext<'_>,
         wait: Wait,
-        claim: Option<Reader>,
+        claim: Option<Claimer>,
     ) -> Verdict<Given> {
         let taker = cx.caller();
-        if let Some(reader) = claim {
-            self.note_request(cx, taker.session, reader);
+        if let Some(claimer) = claim {
+            self.note_request(cx, taker.session, claimer);
         }
         // A new request may skip ahead of the waiting requests only if none of them can receive a task now,
         // for example because they are congested, throttled or unable to decode it. A request keeps its place
@@ -116,8 +116,8 @@ impl Queue {
             Wait::Forever => None,
         };
         self.takers.join(cx, taker, (), limit);
-        if let Some(reader) = claim {
-            self.extension.claims.insert(taker, reader);
+        if let Some(claimer) = claim {
+            self.extension.claims.insert(taker, claimer);
         }
         if self.is_extended() {
             self.serve(cx);
@@ -126,7 +126,11 @@ impl Queue {
     }
 
     fn has_task(&self, cx: &Context<'_>) -> bool {
-        self.is_open(cx.time()) && self.waiting.next(Reader::ANY, cx.time()).is_some()
+        self.is_open(cx.time()) && self.next_for_anyone(cx.time()).is_some()
+    }
+
+    fn next_for_anyone(&self, now: ClusterTime) -> Option<Index> {
+        self.undos.next(now).or_else(|| self.waiting.next(Claimer::ANY, now))
     }
 
     /// Returns the first waiting request that can receive a task now. Requests that are skipped keep their
@@ -184,9 +188,10 @@ impl Queue {
     /// request is waiting or the queue is paused.
     pub(super) fn set_alarm(&mut self, cx: &mut Context<'_>) {
         let now = cx.time();
-        let opening = || self.waiting.next(Reader::ANY, now).and_then(|_| self.next_opening(cx));
+        let opening = || self.next_for_anyone(now).and_then(|_| self.next_opening(cx));
         let is_awaited = !self.takers.is_empty() && !self.pacing.is_paused;
-        let due = is_awaited.then(|| self.waiting.next_due(now).into_iter().chain(opening()).min()).flatten();
+        let times = || [self.waiting.next_due(now), self.undos.next_due(now), opening()];
+        let due = is_awaited.then(|| times().into_iter().flatten().min()).flatten();
         match due {
             Some(due) => self.extension.alarm.set(cx, (), due.since(cx.time())),
             None => self.extension.alarm.clear_all(cx),
@@ -195,16 +200,22 @@ impl Queue {
 
     /// Delivers the next task to `taker`. If a worker that timed out still has a lease on the task, that
     /// lease is revoked (L15).
-    fn deliver(&mut self, cx: &mut Context<'_>, taker: Caller, claim: Option<Reader>) -> Option<Item> {
+    fn deliver(&mut self, cx: &mut Context<'_>, taker: Caller, claim: Option<Claimer>) -> Option<Item> {
         let now = cx.time();
         let id = self.next_for(cx, taker, claim)?;
-        if let Some(reader) = claim {
-            self.note_delivery(cx, taker.session, reader, id);
-        }
-        let mut task = self.waiting.remove(id)?;
+        let is_undo = self.undos.next(now) == Some(id);
+        let task = if is_undo {
+            self.start_undo(id)?
+        } else {
+            if let Some(claimer) = claim {
+                self.note_delivery(cx, taker.session, claimer.reader, id);
+            }
+            let mut task = self.waiting.remove(id)?;
+            task.item.attempts = task.item.attempts.saturating_add(1);
+            task
+        };
         self.revoke(cx, id);
         self.note_attempt(taker.session, now);
-        task.item.attempts = task.item.attempts.saturating_add(1);
         let limit = self.settings.get_time_limit().map(|limit| now.plus(limit));
         let lease = claim.map(|_| Lease { token: self.next_token(cx), since: now, limit });
         self.grant(taker, Grant { task: id, lease, handed_out: Some(now) });
@@ -212,34 +223,34 @@ impl Queue {
         if let Some(time) = self.settings.get_patience().into_iter().chain(limit).min() {
             self.late.set(cx, taker, time);
         }
-        let mut item = task.item.clone();
+        let mut item = Item { attempts: task.attempt(), ..task.item.clone() };
         if let Some(Lease { token, .. }) = lease {
-            let is_last = self.has_no_attempt_left(&task);
-            let has_more = self.is_open(now) && self.next_for(cx, taker, claim).is_some();
-            let key = task.key().map(str::to_owned);
-            let tick = task.tick();
             let ticket = Ticket {
                 id,
                 token,
-                is_last,
-                has_more,
-                is_suspect: task.is_suspect(),
-                key,
-                tick,
+                is_last: !is_undo && self.has_no_attempt_left(&task),
+                has_more: self.is_open(now) && self.next_for(cx, taker, claim).is_some(),
+                is_suspect: !is_undo && task.is_suspect(),
+                key: task.key().map(str::to_owned),
+                tick: task.tick(),
                 value: item.value,
             };
             let waited = waited_ms(&task, now).filter(|_| cx.is_on(Feature::TaskControl));
+            let none = Extras::default();
             let encoded = match (task.extras().filter(|extras| !extras.is_empty()), waited) {
-                (extras, Some(waited)) => {
-                    postcard::to_allocvec(&(ticket, extras.unwrap_or(&Extras::default()), waited))
+                (extras, _) if is_undo => {
+                    postcard::to_allocvec(&(ticket, extras.unwrap_or(&none), 0u64, true))
                 }
+                (extras, Some(waited)) => postcard::to_allocvec(&(ticket, extras.unwrap_or(&none), waited)),
                 (Some(extras), None) => postcard::to_allocvec(&(ticket, extras)),
                 (None, None) => postcard::to_allocvec(&ticket),
             };
             item.value = encoded.expect("a ticket can be encoded").into();
         }
-        self.in_hand.insert(id, task);
-        self.review_suspect(taker);
+        if !is_undo {
+            self.in_hand.insert(id, task);
+            self.review_suspect(taker);
+        }
         Some(item)
     }
 
@@ -249,24 +260,28 @@ impl Queue {
         if self.is_aborted(grant.task) {
             return Standing::Aborted;
         }
-        let (task, until) = match self.in_hand.get(&grant.task) {
-            Some(task) => (Some(task), self.late.remaining(&request, ClusterTime::ZERO)),
+        let Some((state, task)) = self.task(grant.task) else { return Standing::Gone };
+        let until = if state == TaskState::InHand || self.is_undoing(grant.task) {
+            self.late.remaining(&request, ClusterTime::ZERO)
+        } else {
             // The visibility timeout has expired, so the task may be delivered to another request at any
             // time.
-            None => (self.waiting.tasks().get(&grant.task), Some(Duration::ZERO)),
+            Some(Duration::ZERO)
         };
-        let Some(task) = task else { return Standing::Gone };
+        let is_undo = state == TaskState::Dead;
         let assignment = Assignment {
             id: grant.task,
-            attempt: task.item.attempts,
-            is_last: self.has_no_attempt_left(task),
+            attempt: task.attempt(),
+            is_last: !is_undo && self.has_no_attempt_left(task),
             key: task.key().map(str::to_owned),
             extras: task.extras().cloned().unwrap_or_default(),
         };
+        let mut details = postcard::to_allocvec(&assignment).expect("an assignment can be encoded");
+        details.extend(is_undo.then_some(1));
         Standing::Held(Held {
             token: grant.lease.map(|lease| lease.token),
             until: until.map(|since_zero| ClusterTime::ZERO.plus(since_zero)),
-            details: postcard::to_allocvec(&assignment).expect("an assignment can be encoded").into(),
+            details: details.into(),
             data: task.item.value.clone(),
         })
     }
@@ -280,7 +295,7 @@ impl Queue {
     }
 
     /// Ends a request's ownership of its task and cancels its timeout. The task itself isn't moved.
-    fn release(&mut self, cx: &mut Context<'_>, owner: Caller) -> Option<Grant> {
+    pub(super) fn release(&mut self, cx: &mut Context<'_>, owner: Caller) -> Option<Grant> {
         self.late.clear(cx, &owner);
         let grant = self.grants.remove(&owner)?;
         self.owners.remove(&grant.task);
@@ -310,6 +325,7 @@ impl Queue {
     /// (L15).
     pub(super) fn take_back(&mut self, cx: &mut Context<'_>, owner: Caller, because: Returned) -> bool {
         let Some(grant) = self.release(cx, owner) else { return false };
+        self.interrupt_undo(cx, grant.task, because);
         // If the visibility timeout already expired, the task was returned to the queue at that point.
         let Some(mut task) = self.in_hand.remove(&grant.task) else { return true };
         task.item.returned = Some(because);
@@ -323,7 +339,7 @@ impl Queue {
         if because == Returned::Cancelled || is_free_interruption {
             // The delivery doesn't count as an attempt, so undo its increment.
             task.item.attempts = task.item.attempts.saturating_sub(1);
-            self.waiting.insert(grant.task, task);
+            self.requeue(cx, grant.task, task);
         } else if grant.is_claim() {
             self.note_spent_attempt(cx, owner.session, grant.task, &task);
             task.record(cx.time(), because, String::new());
@@ -331,7 +347,7 @@ impl Queue {
         } else if self.has_no_attempt_left(&task) {
             self.mark_dead(cx, grant.task, task);
         } else {
-            self.waiting.insert(grant.task, task);
+            self.requeue(cx, grant.task, task);
         }
         true
     }
@@ -342,6 +358,7 @@ impl Queue {
             self.take_back(cx, owner, Returned::TooSlow);
             return;
         };
+        self.interrupt_undo(cx, id, Returned::TooSlow);
         if let Some(mut task) = self.in_hand.remove(&id) {
             self.review_suspect(owner);
             if cx.is_on(Feature::Evidence) {
@@ -380,6 +397,10 @@ impl Queue {
                 self.review_suspect(owner);
                 Some(Duration::ZERO)
             }
+            None if self.dead.contains_key(&id) && !self.is_undoing(id) => {
+                self.change_undo(id, |undo| undo.due = None);
+                Some(Duration::ZERO)
+            }
             None => self.late.remaining(&owner, cx.time()),
         };
         if let Some(left) = left {
@@ -409,7 +430,7 @@ impl Queue {
             Retry::AfterBackoff | Retry::Never => self.settings.timing.wait_after(task.item.attempts, random),
         };
         task.details.due = cx.time().plus(wait);
-        self.waiting.insert(id, task);
+        self.requeue(cx, id, task);
     }
 
     fn has_no_attempt_left(&self, task: &Task) -> bool {
@@ -423,7 +444,7 @@ pub(super) fn is_reachable(cx: &Context<'_>, taker: &Caller) -> bool {
 }
 
 /// Returns a pseudorandom number, using Fibonacci hashing. The result is the same on every server.
-fn scrambled(number: u64) -> u64 {
+pub(super) fn scrambled(number: u64) -> u64 {
     let product = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     product ^ (product >> 32)
 }

@@ -1,14 +1,22 @@
-//! Task groups, whose tasks run one at a time in order of ID (L26).
+//! Task groups, which run a limited number of tasks at a time, in order of ID (L26).
 //!
-//! Each group has one *current* task, which remains current until it is completed, dead-lettered or removed.
-//! The group's other tasks are *behind* it and aren't in any lane, so a delivery never has to scan past them.
+//! Each group has up to that many *current* tasks, which remain current until they are completed,
+//! dead-lettered or removed. The group's other tasks are *behind* them and aren't in any lane, so a delivery
+//! never has to scan past them. If the limit was lowered, a group can have more current tasks, but all of them
+//! are then in progress.
 
-use atomix_resource::{Context, Index};
+use std::ops::Bound::{Excluded, Unbounded};
+
+use atomix_resource::{Answer, Apply, CommandContext, Context, Index, QueryContext};
 use imbl::OrdSet;
 use sha2::{Digest, Sha256};
 
-use super::Queue;
 use super::task::Task;
+use super::{BYTES_PER_ENTRY, Queue};
+use crate::queue::op::{BATCH_TASKS, BulkProgress, CancelGroup, Cursor, GroupInfo, ListGroups};
+
+/// A page of groups ends once it has this many groups, or has counted this many tasks.
+const PAGE: (usize, u64) = (200, 100_000);
 
 /// A hash of a group's name, which can be compared without following a pointer.
 type GroupId = u128;
@@ -17,7 +25,7 @@ fn id_of(group: &str) -> GroupId {
     Sha256::digest(group).iter().take(size_of::<GroupId>()).fold(0, |id, byte| id << 8 | GroupId::from(*byte))
 }
 
-/// A task's position in its group. The current task sorts first.
+/// A task's position in its group. The current tasks sort first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct GroupPosition {
     group: GroupId,
@@ -45,58 +53,149 @@ impl Groups {
         self.0.len() * size_of::<GroupPosition>()
     }
 
-    fn first(&self, group: GroupId) -> Option<GroupPosition> {
-        let start = GroupPosition { group, is_behind: false, id: Index::ZERO };
-        self.0.range(start..).next().filter(|first| first.group == group).copied()
+    /// Returns a group's current tasks, or those that are behind them, in order of ID.
+    fn members(&self, group: GroupId, is_behind: bool) -> impl DoubleEndedIterator<Item = Index> {
+        let at = |id| GroupPosition { group, is_behind, id };
+        self.0.range(at(Index::ZERO)..=at(Index(u64::MAX))).map(|position| position.id)
     }
 
-    /// Adds a new or revived task to its group. If the group was empty, the task becomes its current task
-    /// (the one that may run).
-    pub(super) fn join(&mut self, id: Index, task: &mut Task) {
+    fn current_count(&self, group: GroupId) -> usize {
+        self.members(group, false).count()
+    }
+
+    /// Returns the first group that sorts after `group`, or the very first one for `None`.
+    fn after(&self, group: Option<GroupId>) -> Option<GroupId> {
+        let last = group.map(|group| GroupPosition { group, is_behind: true, id: Index(u64::MAX) });
+        self.0.range((last.map_or(Unbounded, Excluded), Unbounded)).next().map(|position| position.group)
+    }
+
+    /// Adds a new or revived task to its group. The task is current if the group has fewer than `limit`
+    /// tasks.
+    pub(super) fn join(&mut self, id: Index, task: &mut Task, limit: usize) {
         let Some(group) = task.group().map(id_of) else { return };
-        let is_behind = self.first(group).is_some();
+        let is_behind = self.members(group, true).next().is_some() || self.current_count(group) >= limit;
         task.additions_mut().is_behind = is_behind;
         self.0.insert(GroupPosition { group, is_behind, id });
-    }
-
-    /// Removes a task from its group. Returns the task that becomes current as a result, if any.
-    fn leave(&mut self, id: Index, task: &Task) -> Option<Index> {
-        let left = self.0.remove(&GroupPosition::of(id, task)?).filter(|left| !left.is_behind)?;
-        let next = self.first(left.group)?;
-        self.0.remove(&next);
-        self.0.insert(GroupPosition { is_behind: false, ..next });
-        Some(next.id)
     }
 }
 
 impl Queue {
-    /// Moves a revived task to the front of its group, provided that the task now at the front is newer and
-    /// hasn't had an attempt yet.
+    pub(super) fn group_limit(&self) -> usize {
+        self.policy.group_concurrency.unwrap_or(1) as usize
+    }
+
+    /// Makes a waiting task current, or puts it behind the current tasks.
+    fn place(&mut self, group: GroupId, id: Index, is_behind: bool) {
+        self.groups.0.remove(&GroupPosition { group, is_behind: !is_behind, id });
+        self.groups.0.insert(GroupPosition { group, is_behind, id });
+        self.waiting.change(id, |additions| additions.is_behind = is_behind);
+    }
+
+    /// Makes a revived task current, in place of a newer task that hasn't begun yet.
     pub(super) fn lead_group(&mut self, id: Index) {
         let tasks = self.waiting.tasks();
-        let Some(own) = tasks.get(&id).and_then(|task| GroupPosition::of(id, task)) else { return };
-        let has_not_begun =
-            |first: &GroupPosition| tasks.get(&first.id).is_some_and(|task| task.item.attempts == 0);
-        let Some(current) =
-            self.groups.first(own.group).filter(|first| first.id > id && has_not_begun(first))
-        else {
-            return;
-        };
-        for place in [current, own] {
-            self.groups.0.remove(&place);
-            self.groups.0.insert(GroupPosition { is_behind: !place.is_behind, ..place });
-            self.waiting.change(place.id, |additions| additions.is_behind = !place.is_behind);
+        let own = tasks.get(&id).and_then(|task| GroupPosition::of(id, task));
+        let Some(GroupPosition { group, is_behind: true, .. }) = own else { return };
+        let has_not_begun = |task: &Task| task.item.attempts == 0 && !task.has_steps();
+        let may_yield = |other: &Index| *other > id && tasks.get(other).is_some_and(has_not_begun);
+        let Some(other) = self.groups.members(group, false).rfind(may_yield) else { return };
+        self.place(group, other, true);
+        self.place(group, id, false);
+    }
+
+    /// Removes a finished task from its group. If it was current, the next task takes its place.
+    pub(super) fn leave_group(&mut self, cx: &Context<'_>, id: Index, task: &Task) {
+        let left = GroupPosition::of(id, task).and_then(|position| self.groups.0.remove(&position));
+        if let Some(GroupPosition { group, is_behind: false, .. }) = left {
+            self.fill_group(cx, group);
         }
     }
 
-    /// Removes a finished task from its group. If it was at the front of the group, the next task is
-    /// unblocked.
-    pub(super) fn leave_group(&mut self, cx: &Context<'_>, id: Index, task: &Task) {
-        let Some(next) = self.groups.leave(id, task) else { return };
-        let turn = (cx.time(), self.next_number(cx));
-        self.waiting.change(next, |additions| {
-            additions.is_behind = false;
-            additions.turn = turn;
-        });
+    /// Makes a group's oldest tasks current until the group has reached its limit.
+    fn fill_group(&mut self, cx: &Context<'_>, group: GroupId) {
+        let free = self.group_limit().saturating_sub(self.groups.current_count(group));
+        for next in Vec::from_iter(self.groups.members(group, true).take(free)) {
+            let turn = (cx.time(), self.next_number(cx));
+            self.waiting.change(next, |additions| additions.turn = turn);
+            self.place(group, next, false);
+        }
+    }
+
+    /// Puts a group's newest waiting tasks behind the others for as long as the group is above its limit.
+    fn trim_group(&mut self, cx: &mut Context<'_>, group: GroupId) {
+        let excess = self.groups.current_count(group).saturating_sub(self.group_limit());
+        let waiting = self.groups.members(group, false).rev().filter(|id| !self.in_hand.contains_key(id));
+        for id in Vec::from_iter(waiting.take(excess)) {
+            // A late owner could otherwise resume its attempt.
+            self.revoke(cx, id);
+            self.place(group, id, true);
+        }
+    }
+
+    /// Adjusts all groups after the limit has changed.
+    pub(super) fn apply_group_limit(&mut self, cx: &mut Context<'_>) {
+        let mut last = None;
+        while let Some(group) = self.groups.after(last) {
+            self.trim_group(cx, group);
+            self.fill_group(cx, group);
+            last = Some(group);
+        }
+    }
+
+    /// Returns a task to the waiting tasks after an attempt, during which its group's limit may have been
+    /// lowered.
+    pub(super) fn requeue(&mut self, cx: &mut Context<'_>, id: Index, task: Task) {
+        let group = self.policy.group_concurrency.and_then(|_| task.group()).map(id_of);
+        self.waiting.insert(id, task);
+        if let Some(group) = group {
+            self.trim_group(cx, group);
+        }
+    }
+}
+
+impl Apply<CancelGroup> for Queue {
+    fn apply(
+        &mut self,
+        cx: &mut CommandContext<'_>,
+        CancelGroup { group, from }: CancelGroup,
+    ) -> BulkProgress {
+        self.extend();
+        let through = from.map(|from| from.through).or(self.extension.last_number).unwrap_or_default();
+        // Cancel the current tasks last, so that no other task can start between two batches.
+        let group = id_of(&group);
+        let members = |is_behind| self.groups.members(group, is_behind).take_while(move |id| *id <= through);
+        let (mut batch, mut bytes, mut next) = (Vec::new(), 0, None);
+        for id in members(true).chain(members(false)) {
+            let Some(task) = self.waiting.tasks().get(&id) else { continue };
+            if batch.len() >= BATCH_TASKS || bytes >= BYTES_PER_ENTRY {
+                next = Some(Cursor { after: Index::ZERO, through });
+                break;
+            }
+            bytes += task.item.value.len();
+            batch.push(id);
+        }
+        for id in &batch {
+            if let Some(task) = self.waiting.remove(*id) {
+                self.cancel(cx, *id, task);
+            }
+        }
+        cx.audit_emptying("cancel-group", batch.len());
+        self.serve(cx);
+        BulkProgress { tasks: batch.len() as u64, next }
+    }
+}
+
+impl Answer<ListGroups> for Queue {
+    fn answer(&self, _: &QueryContext, ListGroups { after }: ListGroups) -> Vec<GroupInfo> {
+        let (mut page, mut counted, mut last) = (Vec::new(), 0, after.as_deref().map(id_of));
+        while let Some(group) = self.groups.after(last).filter(|_| page.len() < PAGE.0 && counted < PAGE.1) {
+            let current = || self.groups.members(group, false);
+            let all = (current().count() + self.groups.members(group, true).count()) as u64;
+            let running = current().filter(|id| self.in_hand.contains_key(id)).count() as u64;
+            let name = current().find_map(|id| self.task(id)?.1.group());
+            page.extend(name.map(|name| GroupInfo { name: name.into(), running, waiting: all - running }));
+            (counted, last) = (counted + all, Some(group));
+        }
+        page
     }
 }

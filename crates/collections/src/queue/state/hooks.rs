@@ -11,6 +11,8 @@ use atomix_resource::{
     SizeChange, StateSize,
 };
 
+use super::journal::JOURNAL_MEMORY;
+use super::results::{KEPT_BYTES, KEPT_MEMORY};
 use super::task::{TASK_BYTES, Task};
 use super::{Queue, decide, of_session};
 use crate::queue::op::{self, Reader, Unwatch, Watch};
@@ -24,11 +26,11 @@ const SCHEDULE_MEMORY: usize = 3 * op::NAME_BYTES + 1_024;
 
 impl Queue {
     pub(super) fn state_size(&self) -> StateSize {
-        let bytes = self.waiting.bytes() + self.in_hand.bytes() + self.dead.bytes();
+        let bytes = self.waiting.bytes() + self.in_hand.bytes() + self.dead.bytes() + self.results.bytes();
         let requests =
             self.grants.len() + self.takers.len() + self.watchers.len() + self.extension.schedules.len();
         let tasks = self.waiting.memory() + self.in_hand.memory() + self.dead.memory();
-        let records = self.origins.memory() + self.outcomes.memory();
+        let records = self.origins.memory() + self.outcomes.memory() + self.results.memory();
         let memory = NODES_MEMORY + tasks + self.extension.schedules.len() * SCHEDULE_MEMORY + records;
         StateSize::new(self.len(), bytes).with_memory(memory).with_requests(requests)
     }
@@ -38,7 +40,9 @@ impl Queue {
         let has_own_settings = self.is_extended() && self.settings != QueueSettings::default();
         let keeps_settings = self.extension.is_configured || has_own_settings || self.pacing.is_paused;
         let keeps_records = !self.extension.schedules.is_empty() || self.has_imported();
-        self.len() > 0 || keeps_settings || keeps_records || !self.outcomes.is_empty()
+        let keeps_policy = self.policy != op::Policy::default() || self.undos.has_handler;
+        let keeps_outcomes = !self.outcomes.is_empty() || !self.results.kept().is_empty();
+        self.len() > 0 || keeps_settings || keeps_policy || keeps_records || keeps_outcomes
     }
 
     /// Returns whether a command would leave the queue paused, configured or with non-default settings. Such
@@ -55,7 +59,11 @@ impl Queue {
                     || postcard::from_bytes::<op::Agree>(body).is_ok_and(|it| is_own(it.settings.into()))
             }
             op::Pause::NUMBER => postcard::from_bytes::<op::Pause>(body).is_ok_and(|it| it.is_paused),
-            op::PauseFor::NUMBER | op::Reconfigure::NUMBER => true,
+            op::ClaimWith::NUMBER => postcard::from_bytes::<op::ClaimWith>(body).is_ok_and(|it| it.undoes),
+            op::SetUndoHandler::NUMBER => {
+                postcard::from_bytes::<op::SetUndoHandler>(body).is_ok_and(|it| it.is_on)
+            }
+            op::PauseFor::NUMBER | op::Reconfigure::NUMBER | op::Adjust::NUMBER => true,
             _ => false,
         }
     }
@@ -108,13 +116,22 @@ impl Queue {
 
     pub(super) fn gauges(&self, now: ClusterTime) -> Option<QueueGauges> {
         let [waiting, running, dead] = self.lengths();
-        let counts = [self.tally.completed, self.tally.failed, self.tally.dead_lettered];
+        let counts = [self.tally.completed, self.tally.failed, self.tally.dead_lettered, self.tally.canceled];
         Some(QueueGauges { waiting, longest_wait: self.waiting.longest_wait(now), running, dead, counts })
     }
 
     pub(super) fn completed_request(command: u16, body: &Bytes) -> Option<Sequence> {
-        let done = (command == op::Done::NUMBER).then(|| postcard::from_bytes::<op::Done>(body).ok());
-        Some(done??.request)
+        match command {
+            op::Done::NUMBER => Some(postcard::from_bytes::<op::Done>(body).ok()?.request),
+            op::Complete::NUMBER => Some(postcard::from_bytes::<op::Complete>(body).ok()?.request),
+            _ => None,
+        }
+    }
+
+    /// Returns whether a command completes a task without a result, which a full quota must not prevent.
+    pub(super) fn is_removal(command: u16, body: &Bytes) -> bool {
+        command == op::Complete::NUMBER
+            && postcard::from_bytes::<op::Complete>(body).is_ok_and(|it| it.result.is_err())
     }
 
     pub(super) fn before_time_skip(&mut self, cx: &mut Context<'_>, by: Duration) {
@@ -146,7 +163,7 @@ impl Queue {
             return Some(SizeChange::adding(NODES_MEMORY));
         }
         let id = match command {
-            op::Done::NUMBER => {
+            op::Done::NUMBER | op::Complete::NUMBER => {
                 self.grants.get(&Caller { sequence: Self::completed_request(command, body)?, ..caller })?.task
             }
             op::Pop::NUMBER => self.waiting.next(Reader::ANY, ClusterTime(u64::MAX))?,
@@ -165,14 +182,24 @@ impl Queue {
                 let op::AddTracked { task, extras } = postcard::from_bytes(body).ok()?;
                 return Some(added(measure, std::iter::once((task, extras))));
             }
+            op::AddKept::NUMBER => {
+                let tasks = postcard::from_bytes::<op::AddKept>(body).ok()?.tasks;
+                let journals = if measure == Measure::Memory { tasks.len() * JOURNAL_MEMORY } else { 0 };
+                let tasks = added(measure, tasks.into_iter().map(|(task, _)| task));
+                return Some(SizeChange::adding(tasks.after + journals));
+            }
+            op::BeginStep::NUMBER => return Some(self.growth_by_step(&postcard::from_bytes(body).ok()?)),
             _ => return None,
         };
         let task = self.in_hand.get(&id).or_else(|| self.waiting.tasks().get(&id))?;
-        let before = match measure {
-            Measure::Bytes => task.stored_bytes(),
-            Measure::Memory => task.memory(),
+        let (before, overhead) = match measure {
+            Measure::Bytes => (task.stored_bytes(), KEPT_BYTES),
+            Measure::Memory => (task.memory(), KEPT_MEMORY),
         };
-        Some(SizeChange { key: id.0.to_le_bytes().to_vec().into(), before, after: 0 })
+        let is_kept = command == op::Complete::NUMBER && self.keep_ms(task) > 0;
+        let result = is_kept.then(|| postcard::from_bytes::<op::Complete>(body).ok()?.result.ok()).flatten();
+        let after = result.map_or(0, |value| value.len() + overhead);
+        Some(SizeChange { key: id.0.to_le_bytes().to_vec().into(), before, after })
     }
 }
 

@@ -10,11 +10,12 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::Queue;
+use super::journal::Journal;
 use super::keys::Admission;
 use super::task::Task;
 use crate::queue::op::{
-    BATCH_TASKS, HasOrigins, Import, ImportId, ImportOnce, Imported, Origin, QueueRecord, Rejected,
-    SCHEDULES, ScheduleRecord, Span, TaskRecord,
+    BATCH_TASKS, FullRecord, HasOrigins, Import, ImportId, ImportOnce, ImportOnceWith, ImportWith, Imported,
+    JournalRecord, Origin, QueueRecord, Rejected, SCHEDULES, ScheduleRecord, Span, TaskRecord,
 };
 
 /// The number of imports for which a queue remembers its progress.
@@ -70,20 +71,24 @@ impl Queue {
         self.imports.iter().find(|(id, _)| *id == import).map_or(0, |(_, records)| *records)
     }
 
-    fn import_record(&mut self, cx: &mut Context<'_>, record: QueueRecord) {
+    fn import_record(&mut self, cx: &mut Context<'_>, (record, journal): FullRecord) {
         match record {
-            QueueRecord::Task(task) => self.import_task(cx, task),
+            QueueRecord::Task(task) => self.import_task(cx, task, journal),
             QueueRecord::Schedule(name, record, local) => self.import_schedule(name, record, local),
         }
     }
 
-    fn import_task(&mut self, cx: &mut Context<'_>, record: TaskRecord) {
+    fn import_task(&mut self, cx: &mut Context<'_>, record: TaskRecord, journal: Option<JournalRecord>) {
         let is_dead = record.is_dead;
         let is_rerun = record.extras.is_rerun;
         let mut task = Task::imported(record, cx.time());
+        let is_awaited = journal.as_ref().is_some_and(|it| it.keep_ms > 0 || it.progress.is_some());
+        if let Some(journal) = journal {
+            *task.journal_mut() = Journal::imported(journal, is_dead, cx.time());
+        }
         if is_dead {
             let id = self.next_number(cx);
-            self.dead.insert(id, task);
+            self.insert_dead(id, task);
             return;
         }
         // A rerun is normally accepted only if the earlier task with the same key is in progress. That task
@@ -95,7 +100,10 @@ impl Queue {
             Admission::After(first) => task.additions_mut().predecessor = Some(first),
             Admission::Free => {}
         }
-        self.add(cx, task);
+        let id = self.add(cx, task);
+        if is_awaited {
+            self.outcomes.track(id);
+        }
     }
 
     /// Merges an imported schedule into the queue's record. Time spans that were already handled are never
@@ -112,13 +120,16 @@ impl Queue {
         }
     }
 
-    fn check_import(&self, records: &[QueueRecord]) -> Result<(), Rejected> {
+    fn check_import(&self, records: &[FullRecord]) -> Result<(), Rejected> {
         if records.len() > BATCH_TASKS {
             return Err(Rejected::TooManyTasks);
         }
-        records.iter().try_for_each(QueueRecord::check)?;
+        for (record, journal) in records {
+            record.check()?;
+            journal.iter().try_for_each(JournalRecord::check)?;
+        }
         let schedules = &self.extension.schedules;
-        let is_new = |record: &&QueueRecord| matches!(record, QueueRecord::Schedule(name, ..) if !schedules.contains_key(name));
+        let is_new = |(record, _): &&FullRecord| matches!(record, QueueRecord::Schedule(name, ..) if !schedules.contains_key(name));
         if schedules.len() + records.iter().filter(is_new).count() > SCHEDULES {
             return Err(Rejected::TooManySchedules);
         }
@@ -131,6 +142,17 @@ impl Apply<Import> for Queue {
         &mut self,
         cx: &mut CommandContext<'_>,
         Import { import, first, records }: Import,
+    ) -> Result<u64, Rejected> {
+        let records = records.into_iter().map(|record| (record, None)).collect();
+        self.apply(cx, ImportWith { import, first, records })
+    }
+}
+
+impl Apply<ImportWith> for Queue {
+    fn apply(
+        &mut self,
+        cx: &mut CommandContext<'_>,
+        ImportWith { import, first, records }: ImportWith,
     ) -> Result<u64, Rejected> {
         self.extend();
         self.check_import(&records)?;
@@ -163,8 +185,19 @@ impl Apply<ImportOnce> for Queue {
         cx: &mut CommandContext<'_>,
         ImportOnce { records }: ImportOnce,
     ) -> Result<(), Rejected> {
+        let records = records.into_iter().map(|(origin, record)| (origin, (record, None))).collect();
+        self.apply(cx, ImportOnceWith { records })
+    }
+}
+
+impl Apply<ImportOnceWith> for Queue {
+    fn apply(
+        &mut self,
+        cx: &mut CommandContext<'_>,
+        ImportOnceWith { records }: ImportOnceWith,
+    ) -> Result<(), Rejected> {
         self.extend();
-        let (origins, records): (Vec<Origin>, Vec<QueueRecord>) = records.into_iter().unzip();
+        let (origins, records): (Vec<Origin>, Vec<FullRecord>) = records.into_iter().unzip();
         self.check_import(&records)?;
         for (origin, record) in origins.into_iter().zip(records) {
             if !self.origins.contains(origin) {

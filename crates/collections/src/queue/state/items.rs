@@ -29,14 +29,28 @@ impl Queue {
         Ok(self.add(cx, task))
     }
 
-    /// Removes a waiting task, and returns its value.
-    pub(super) fn remove_waiting(&mut self, cx: &mut Context<'_>, id: Index) -> Option<Bytes> {
-        let task = self.waiting.remove(id)?;
-        let value = task.item.value.clone();
-        let may_unblock = self.blocks_others(id, &task);
-        self.remove(cx, id, task, Outcome::Removed);
+    /// Cancels a task if it is waiting, and returns whether it was.
+    pub(super) fn cancel_waiting(&mut self, cx: &mut Context<'_>, id: Index) -> bool {
+        let Some(task) = self.waiting.remove(id) else { return false };
+        let may_unblock = self.blocks_others(id, &task) || task.has_steps();
+        self.cancel(cx, id, task);
         self.serve_after(cx, may_unblock);
-        Some(value)
+        true
+    }
+
+    /// Cancels the waiting tasks that will need undoing. Returns how many there were.
+    fn cancel_begun(&mut self, cx: &mut Context<'_>) -> usize {
+        if !self.undos.has_handler || self.waiting.step_memory() == 0 {
+            return 0;
+        }
+        let begun = self.waiting.tasks().iter().filter(|(_, task)| task.has_steps());
+        let begun = Vec::from_iter(begun.map(|(id, _)| *id));
+        for id in &begun {
+            if let Some(task) = self.waiting.remove(*id) {
+                self.cancel(cx, *id, task);
+            }
+        }
+        begun.len()
     }
 
     /// Has the same effect as calling [`Queue::settle`] for each removed task, but is faster. It visits only
@@ -61,6 +75,37 @@ impl Queue {
 
     fn blocks_others(&self, id: Index, task: &Task) -> bool {
         task.group().is_some() || self.keys.successor_of(id).is_some()
+    }
+
+    /// Completes the task that a request holds. Returns whether the request still held one.
+    pub(super) fn complete(&mut self, cx: &mut Context<'_>, owner: Caller) -> bool {
+        if self.confirm_abort(cx, owner) {
+            return false;
+        }
+        if let Some(id) = self.undone_by(owner) {
+            self.release(cx, owner);
+            self.finish_undo(cx, id);
+            self.set_alarm(cx);
+            return true;
+        }
+        let lease = self.grants.get(&owner).and_then(|grant| grant.lease);
+        let was_quarantined = self.is_quarantined(cx, owner.session);
+        let Some((id, task)) = self.take_from(cx, owner) else { return false };
+        let now = cx.time();
+        let ends_pause = was_quarantined || self.is_throttled(owner.session, now);
+        let run_time = lease.map(|lease| now.since(lease.since)).unwrap_or_default();
+        self.health.note_success(owner.session, id, run_time);
+        self.pacing.legacy.note_success(owner.session, now);
+        if lease.is_some() {
+            self.note_presence(cx, owner.session, Reader::ANY);
+            self.workers.note_activity(cx, owner.session);
+            self.workers.note_success(owner.session, cx.index());
+        }
+        let may_unblock = ends_pause || self.waiting.has_last_attempts() || self.blocks_others(id, &task);
+        self.remove(cx, id, task, Outcome::Done);
+        self.tally.completed += 1;
+        self.serve_after(cx, may_unblock);
+        true
     }
 
     pub(super) fn lengths(&self) -> [u64; 3] {
@@ -89,7 +134,12 @@ impl Apply<Submit> for Queue {
 impl Apply<Pop> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, _: Pop) -> Option<Bytes> {
         let id = self.waiting.next(Reader::ANY, cx.time())?;
-        self.remove_waiting(cx, id)
+        let task = self.waiting.remove(id)?;
+        let value = task.item.value.clone();
+        let may_unblock = self.blocks_others(id, &task);
+        self.remove(cx, id, task, Outcome::Removed);
+        self.serve_after(cx, may_unblock);
+        Some(value)
     }
 }
 
@@ -102,27 +152,7 @@ impl Apply<Take> for Queue {
 impl Apply<Done> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Done { request }: Done) -> bool {
         let owner = Caller { sequence: request, ..cx.caller() };
-        if self.confirm_abort(cx, owner) {
-            return false;
-        }
-        let lease = self.grants.get(&owner).and_then(|grant| grant.lease);
-        let was_quarantined = self.is_quarantined(cx, owner.session);
-        let Some((id, task)) = self.take_from(cx, owner) else { return false };
-        let now = cx.time();
-        let ends_pause = was_quarantined || self.is_throttled(owner.session, now);
-        let run_time = lease.map(|lease| now.since(lease.since)).unwrap_or_default();
-        self.health.note_success(owner.session, id, run_time);
-        self.pacing.legacy.note_success(owner.session, now);
-        if lease.is_some() {
-            self.note_presence(cx, owner.session, Reader::ANY);
-            self.workers.note_activity(cx, owner.session);
-            self.workers.note_success(owner.session, cx.index());
-        }
-        let may_unblock = ends_pause || self.waiting.has_last_attempts() || self.blocks_others(id, &task);
-        self.remove(cx, id, task, Outcome::Done);
-        self.tally.completed += 1;
-        self.serve_after(cx, may_unblock);
-        true
+        self.complete(cx, owner)
     }
 }
 
@@ -149,15 +179,17 @@ impl Apply<Leave> for Queue {
 impl Apply<Remove> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Remove { value }: Remove) -> bool {
         let Some(id) = self.waiting.find(&value) else { return false };
-        self.remove_waiting(cx, id).is_some()
+        self.cancel_waiting(cx, id)
     }
 }
 
 impl Apply<Clear> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, _: Clear) {
+        let begun = self.cancel_begun(cx);
         let removed = self.waiting.take_all(self.in_hand.keys().copied());
-        cx.audit_emptying("clear", removed.len());
-        let are_many = removed.len() > self.owners.len() + self.submitters.len();
+        cx.audit_emptying("clear", begun + removed.len());
+        self.tally.canceled += removed.len() as u64;
+        let are_many = removed.len() > self.owners.len() + self.submitters.len() && !self.keeps_results();
         for (id, task) in removed.tasks() {
             // Remove tasks one by one while there are watchers, because they need an event for each task. A
             // watcher that falls too far behind loses its watch. Once there are no watchers, the remaining
@@ -175,7 +207,7 @@ impl Apply<Clear> for Queue {
             self.groups = Groups::of(self.in_hand.iter());
         }
         cx.discard(removed.bytes(), removed);
-        self.set_alarm(cx);
+        self.serve_after(cx, begun > 0);
     }
 }
 

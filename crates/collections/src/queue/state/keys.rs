@@ -78,6 +78,7 @@ impl Queue {
     pub(super) fn ending(&self, cx: &Context<'_>) -> Vec<Index> {
         let mut tasks =
             Vec::from_iter(cx.completions().iter().filter_map(|owner| Some(self.grants.get(owner)?.task)));
+        tasks.retain(|id| !self.dead.contains_key(id));
         tasks.sort_unstable();
         tasks.dedup();
         tasks
@@ -90,7 +91,11 @@ impl Queue {
     pub(super) fn admission(&self, key: &str, is_rerun: bool, ending: &[Index]) -> Admission {
         let Some(first) = self.keys.get(key) else { return Admission::Free };
         let is_ending = ending.binary_search(&first).is_ok() || self.is_aborted(first);
-        let may_follow = is_ending || (is_rerun && self.owners.contains_key(&first));
+        // A rerun can't be merged into a task with steps, because their outputs belong to the old value.
+        let has_begun = || {
+            self.owners.contains_key(&first) || self.waiting.tasks().get(&first).is_some_and(Task::has_steps)
+        };
+        let may_follow = is_ending || (is_rerun && has_begun());
         match self.keys.successor_of(first) {
             Some(successor) => Admission::Taken(successor),
             None if may_follow => Admission::After(first),

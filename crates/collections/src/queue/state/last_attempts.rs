@@ -14,6 +14,7 @@ use std::time::Duration;
 use atomix_resource::{Apply, Caller, ClusterTime, CommandContext, Context, Feature, Index, SessionId};
 use serde::{Deserialize, Serialize};
 
+use super::claimer::{Claimer, Skill};
 use super::grants::is_reachable;
 use super::task::{Decliners, Task};
 use super::waiting::Withheld;
@@ -50,22 +51,25 @@ impl Holdback {
 }
 
 impl Queue {
-    /// Returns the next task that the request `taker` may receive. For a `Claim`, `claim` identifies the type
-    /// that the worker decodes tasks into. For a `Take`, it is `None`.
-    pub(super) fn next_for(&self, cx: &Context<'_>, taker: Caller, claim: Option<Reader>) -> Option<Index> {
+    /// Returns the next task that the request `taker` may receive. For a `Claim`, `claim` describes the
+    /// worker. For a `Take`, it is `None`.
+    pub(super) fn next_for(&self, cx: &Context<'_>, taker: Caller, claim: Option<Claimer>) -> Option<Index> {
         let (worker, now) = (taker.session, cx.time());
-        let Some(reader) = claim else { return self.waiting.next(Reader::ANY, now) };
+        let Some(claimer) = claim else { return self.waiting.next(Reader::ANY, now) };
         if !cx.is_on(Feature::BoundedWaits) {
-            return self.legacy_next_for(cx, worker, reader);
+            return self.legacy_next_for(cx, worker, claimer.reader);
+        }
+        if let Some(id) = self.undos.next(now).filter(|_| claimer.skill == Skill::Undo) {
+            return Some(id);
         }
         let released = self.released_to(cx, worker);
-        self.waiting.next_except(reader, now, Some(worker), |id, decliners| {
+        self.waiting.next_except(claimer, now, Some(worker), |id, _| {
+            let Some(task) = self.waiting.tasks().get(&id) else { return Withheld::Nothing };
             if released == Some(id) {
                 Withheld::Nothing
-            } else if self.awaited_peers(worker, decliners, now).any(|(peer, _)| is_alive(cx, peer)) {
+            } else if self.peers_for(worker, task, now).any(|(peer, _)| is_alive(cx, peer)) {
                 Withheld::All
-            } else if self.waiting.failed_only_at(id) == Some(worker)
-                && self.has_idle_peer(cx, worker, decliners)
+            } else if self.waiting.failed_only_at(id) == Some(worker) && self.has_idle_peer(cx, worker, task)
             {
                 Withheld::Own
             } else {
@@ -94,8 +98,12 @@ impl Queue {
     }
 
     /// Records that a worker asked for a task.
-    pub(super) fn note_request(&mut self, cx: &Context<'_>, worker: SessionId, reader: Reader) {
+    pub(super) fn note_request(&mut self, cx: &Context<'_>, worker: SessionId, claimer: Claimer) {
+        let (reader, knows_steps) = (claimer.reader, claimer.knows_steps());
         self.note_presence(cx, worker, reader);
+        if self.workers.records().get(&worker).is_some_and(|record| record.knows_steps != knows_steps) {
+            self.workers.change(worker, |record| record.knows_steps = knows_steps);
+        }
         if !cx.is_on(Feature::TaskControl) {
             self.note_legacy_request(cx, worker, reader);
         } else if self.workers.records().get(&worker).is_some_and(|record| record.holdback.is_stopping) {
@@ -135,7 +143,7 @@ impl Queue {
         if self.workers.records().get(&worker)?.activity.is_none() {
             return self.legacy_awaited_by(worker, id, task);
         }
-        self.awaited_peers(worker, task.decliners(), task.details.due).map(|(peer, _)| peer).next()
+        self.peers_for(worker, task, task.details.due).map(|(peer, _)| peer).next()
     }
 
     /// Returns the healthy workers that are present, aren't stopping and, according to `decliners`, may be
@@ -155,6 +163,18 @@ impl Queue {
         })
     }
 
+    /// Returns the [awaited peers](Queue::awaited_peers) that could receive this task.
+    fn peers_for(
+        &self,
+        worker: SessionId,
+        task: &Task,
+        now: ClusterTime,
+    ) -> impl Iterator<Item = (SessionId, &WorkerRecord)> {
+        let has_steps = task.has_steps();
+        self.awaited_peers(worker, task.decliners(), now)
+            .filter(move |(_, peer)| peer.knows_steps || !has_steps)
+    }
+
     fn keeps_failing(&self, worker: SessionId) -> bool {
         self.workers.records().get(&worker).is_some_and(WorkerRecord::keeps_failing)
     }
@@ -167,7 +187,7 @@ impl Queue {
     /// progress first. Returns `None` if it has nobody to wait for.
     fn end_of_wait(&self, cx: &Context<'_>, worker: SessionId, task: &Task) -> Option<ClusterTime> {
         let own = self.workers.records().get(&worker)?.holdback;
-        let peers = self.awaited_peers(worker, task.decliners(), cx.time());
+        let peers = self.peers_for(worker, task, cx.time());
         let alive = peers.filter(|(peer, _)| is_alive(cx, *peer));
         let progress = alive.map(|(_, record)| record.activity.unwrap_or_default().at).max()?;
         Some(progress.max(task.details.due).max(own.released_at).plus(own.wait()))
@@ -185,11 +205,11 @@ impl Queue {
         }
         // The wait can run out while the queue is paused or at its rate limit. A healthy worker that is idle
         // then still goes first.
+        let knows_steps = self.workers.records().get(&worker).is_some_and(|record| record.knows_steps);
         let is_overdue = |task: &Task| {
-            self.end_of_wait(cx, worker, task).is_some_and(|end| end <= now)
-                && !self
-                    .awaited_peers(worker, task.decliners(), now)
-                    .any(|(peer, _)| self.is_idle_now(cx, peer))
+            (knows_steps || !task.has_steps())
+                && self.end_of_wait(cx, worker, task).is_some_and(|end| end <= now)
+                && !self.peers_for(worker, task, now).any(|(peer, _)| self.is_idle_now(cx, peer))
         };
         let overdue = self.waiting.first_last_attempts().filter(|(_, task)| is_overdue(task));
         overdue.min_by_key(|(id, task)| (task.details.due, *id)).map(|(id, _)| id)
@@ -201,15 +221,16 @@ impl Queue {
     }
 
     /// Returns whether another worker can take a task immediately, and has failed no more tasks than
-    /// `worker`. Workers that can't decode the task, according to `decliners`, don't count.
-    fn has_idle_peer(&self, cx: &Context<'_>, worker: SessionId, decliners: Decliners) -> bool {
+    /// `worker`. Workers that can't decode the task or handle its steps don't count.
+    fn has_idle_peer(&self, cx: &Context<'_>, worker: SessionId, task: &Task) -> bool {
         let failures =
             |worker| self.workers.records().get(&worker).map(|it| (it.keeps_failing(), it.failed_tasks));
         let Some(own) = failures(worker) else { return false };
-        self.extension.claims.iter().any(|(taker, reader)| {
+        self.extension.claims.iter().any(|(taker, claimer)| {
             taker.session != worker
                 && failures(taker.session).is_some_and(|failures| failures <= own)
-                && decliners.may_be_read_by(*reader)
+                && task.decliners().may_be_read_by(claimer.reader)
+                && (claimer.knows_steps() || !task.has_steps())
                 && self.can_receive(cx, taker)
         })
     }

@@ -18,6 +18,8 @@ pub(super) struct Tally {
     /// The number of times a task used up an attempt without being completed.
     pub(super) failed: u64,
     pub(super) dead_lettered: u64,
+    /// The number of tasks that were canceled, aborted or cleared.
+    pub(super) canceled: u64,
 }
 
 /// Prints no counts, so that equal states have the same output.

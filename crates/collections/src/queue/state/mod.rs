@@ -15,6 +15,7 @@
 //! - A *reader* identifies the type that a worker decodes its tasks into.
 
 mod calendar;
+mod claimer;
 mod control;
 mod dead;
 pub(super) mod export;
@@ -24,6 +25,7 @@ mod health;
 mod hooks;
 mod import;
 mod items;
+mod journal;
 mod keys;
 mod last_attempts;
 mod legacy;
@@ -32,14 +34,18 @@ mod outcomes;
 mod pacing;
 mod participants;
 mod quarantine;
+mod results;
 mod schedules;
 #[cfg(test)]
 mod search;
 mod settings;
 mod snapshot;
+mod snapshot_steps;
+mod steps;
 mod task;
 mod task_map;
 mod tasks;
+mod undo;
 mod waiting;
 mod workers;
 
@@ -53,6 +59,7 @@ use atomix_resource::{
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use self::claimer::Claimer;
 use self::control::Control;
 use self::grants::Grant;
 use self::groups::Groups;
@@ -62,13 +69,15 @@ use self::keys::TaskKeys;
 use self::measuring::Tally;
 use self::outcomes::Outcomes;
 use self::pacing::Pacing;
+use self::results::Results;
 use self::task::Task;
 use self::task_map::TaskMap;
+use self::undo::Undos;
 use self::waiting::WaitingTasks;
 use self::workers::Workers;
 use super::op::{
-    BATCH_TASKS, Claim, Done, Extend, Fail, Given, ImportId, Leave, Outcome, QueueEvent, QueueOperations,
-    Reader, Returned, ScheduleRecord, Span, Take,
+    BATCH_TASKS, Claim, ClaimWith, Complete, Done, Extend, Fail, Given, ImportId, Leave, Outcome, Policy,
+    QueueEvent, QueueOperations, Returned, ScheduleRecord, Span, Take,
 };
 use super::settings::QueueSettings;
 
@@ -88,12 +97,13 @@ const FIRST_ROUNDED: u64 = 1 << f64::MANTISSA_DIGITS;
 #[derive(Clone, Debug, Default)]
 pub struct Queue {
     settings: QueueSettings,
+    policy: Policy,
     waiting: WaitingTasks,
     /// The tasks in progress. Invariant: each of these tasks has an owner.
     in_hand: TaskMap,
     dead: TaskMap,
     /// The grant of each request that owns a task. If the task is in `waiting`, its owner is late but can
-    /// still complete it.
+    /// still complete it. If the task is in `dead`, its owner is undoing it.
     grants: OrdMap<Caller, Grant>,
     /// The owner of each task. Invariant: this map is the inverse of `grants`.
     owners: OrdMap<Index, Caller>,
@@ -128,6 +138,8 @@ pub struct Queue {
     /// The item that each submitter is waiting for. Invariant: this map is the inverse of `submitters`.
     submitted: OrdMap<Caller, Index>,
     outcomes: Outcomes,
+    results: Results,
+    undos: Undos,
     watchers: Watchers<()>,
     extension: Extension,
     tally: Tally,
@@ -148,9 +160,9 @@ struct Extension {
     /// tasks have been taken back.
     #[serde(with = "atomix_resource::ordered")]
     closed: OrdMap<SessionId, ()>,
-    /// The waiting `Claim` requests, each with its worker's reader.
+    /// The waiting `Claim` requests, each with a description of its worker.
     #[serde(with = "atomix_resource::ordered")]
-    claims: OrdMap<Caller, Reader>,
+    claims: OrdMap<Caller, Claimer>,
     /// The next time at which a waiting taker may be able to receive a task, for example because a delay
     /// elapses or the rate limit allows another attempt.
     alarm: Deadlines<()>,
@@ -173,17 +185,19 @@ impl Resource for Queue {
         holdable: Some(Holdable {
             standing: Self::standing,
             commands: Commands {
-                requests: &[Take::NUMBER, Claim::NUMBER],
+                requests: &[Take::NUMBER, Claim::NUMBER, ClaimWith::NUMBER],
                 changes: &[Extend::NUMBER],
-                endings: &[Done::NUMBER, Fail::NUMBER, Leave::NUMBER],
+                endings: &[Done::NUMBER, Fail::NUMBER, Leave::NUMBER, Complete::NUMBER],
             },
         }),
         read_in_pieces: Hooks::IN_PIECES,
+        is_removal: Self::is_removal,
         size_change: Self::size_change,
         completed_request: Self::completed_request,
         wait_of: |command, body| match command {
             Take::NUMBER => Some(postcard::from_bytes::<Take>(body).ok()?.wait),
             Claim::NUMBER => Some(postcard::from_bytes::<Claim>(body).ok()?.wait),
+            ClaimWith::NUMBER => Some(postcard::from_bytes::<ClaimWith>(body).ok()?.wait),
             _ => None,
         },
         before_time_skip: Some(Self::before_time_skip),
@@ -248,6 +262,7 @@ impl Resource for Queue {
         }
         self.end_pause(cx, timer);
         self.outcomes.expire(cx, timer);
+        self.results.expire(cx, timer);
         // An expired alarm only needs to be removed, because `serve` delivers the tasks that became due.
         while self.extension.alarm.next_due(cx, timer).is_some() {}
         self.serve(cx);
@@ -309,6 +324,10 @@ impl Queue {
     fn next_number(&mut self, cx: &Context<'_>) -> Index {
         let Some(last) = &mut self.extension.last_number else { return cx.index() };
         *last = last.plus(1).max(Index(cx.index().0.saturating_mul(BATCH_TASKS as u64)));
+        // An imported result has the ID that another queue gave its task.
+        while self.results.kept().contains_key(last) {
+            *last = last.plus(1);
+        }
         *last
     }
 
@@ -343,15 +362,14 @@ impl Queue {
     /// Inserts a new or revived task into the waiting tasks, and registers its key and group.
     fn add_waiting(&mut self, id: Index, mut task: Task) {
         self.keys.insert(id, &task);
-        self.groups.join(id, &mut task);
+        self.groups.join(id, &mut task, self.group_limit());
         self.waiting.insert(id, task);
     }
 
     /// Moves a task to the dead-letter queue. The caller must already have removed the task from `waiting` or
     /// `in_hand`.
     fn mark_dead(&mut self, cx: &mut Context<'_>, id: Index, task: Task) {
-        self.settle(cx, id, &task, Outcome::Dead);
-        self.dead.insert(id, task);
+        self.bury(cx, id, task, Outcome::Dead);
         self.tally.dead_lettered += 1;
     }
 
@@ -372,6 +390,7 @@ impl Queue {
         self.leave_group(cx, id, task);
         self.revoke(cx, id);
         self.outcomes.record(cx, id, outcome);
+        self.keep_result(cx, id, task, outcome);
         if let Some(submitter) = self.submitters.remove(&id) {
             self.submitted.remove(&submitter);
             decide(cx, submitter, Verdict::Granted(Given::Outcome(outcome)));

@@ -50,6 +50,11 @@ impl Outcomes {
         self.present.keys()
     }
 
+    /// Makes the queue keep the outcome of a task that is still in it.
+    pub(super) fn track(&mut self, id: Index) {
+        self.present.insert(id, ());
+    }
+
     pub(super) fn record(&mut self, cx: &mut Context<'_>, id: Index, outcome: Outcome) {
         if outcome != Outcome::Dead && self.present.remove(&id).is_some() {
             self.recent.insert(id, outcome);
@@ -74,7 +79,7 @@ impl Apply<AddTracked> for Queue {
     ) -> Result<Submitted, Rejected> {
         self.extend();
         let submitted = self.enqueue(cx, vec![(task, extras)], None)?[0];
-        self.outcomes.present.insert(submitted.id, ());
+        self.outcomes.track(submitted.id);
         Ok(submitted)
     }
 }
@@ -100,11 +105,13 @@ impl Answer<Track> for Queue {
 }
 
 impl Queue {
-    fn tracking(&self, id: Index) -> Tracking {
-        if !self.outcomes.present.contains_key(&id) {
-            let kept = self.outcomes.recent.get(&id).or_else(|| self.outcomes.older.get(&id));
-            return kept.copied().map_or(Tracking::Untracked, Tracking::Ended);
+    pub(super) fn tracking(&self, id: Index) -> Tracking {
+        if (self.outcomes.present.contains_key(&id) || self.keeps_results())
+            && let Some((state, task)) = self.task(id)
+        {
+            return task.outcome_in(state).map_or(Tracking::Pending, Tracking::Ended);
         }
-        if self.dead.contains_key(&id) { Tracking::Ended(Outcome::Dead) } else { Tracking::Pending }
+        let kept = self.outcomes.recent.get(&id).or_else(|| self.outcomes.older.get(&id));
+        kept.copied().or_else(|| self.results.outcome(id)).map_or(Tracking::Untracked, Tracking::Ended)
     }
 }

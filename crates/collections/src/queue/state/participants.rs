@@ -10,6 +10,7 @@ impl Queue {
         for (id, owner) in &self.owners {
             let Some(grant) = self.grants.get(owner) else { continue };
             let late = if self.in_hand.contains_key(id) { "" } else { ", late" };
+            let late = if self.dead.contains_key(id) { ", undoing" } else { late };
             let state = if self.is_aborted(*id) { ", aborted" } else { late };
             let holder = list.holder(owner.session).detail(format!("task {id}{state}")).item(id.0);
             if let Some(lease) = grant.lease {

@@ -7,8 +7,8 @@ use atomix_resource::{Answer, Apply, CommandContext, Feature, QueryContext};
 
 use super::Queue;
 use crate::queue::op::{
-    Agree, AllSettings, Configure, Declare, Overview, Pause, QueueStatus, RatedSettings, Reconfigure, Status,
-    Survey,
+    Adjust, Agree, AllSettings, Configure, Declare, GROUP_CONCURRENCY, Overview, Pause, Policies, Policy,
+    QueueStatus, RatedSettings, Reconfigure, Status, Survey,
 };
 use crate::queue::settings::{QueueSettings, milliseconds};
 
@@ -42,6 +42,10 @@ impl Queue {
     fn declare(&mut self, settings: QueueSettings) {
         self.settings = settings;
         self.extension.is_timing_declared = true;
+    }
+
+    pub(super) fn keeps_results(&self) -> bool {
+        self.policy.keep_results_ms.is_some_and(|time| time > 0)
     }
 
     /// Combines settings that don't include a rate limit with the queue's current rate limit.
@@ -90,6 +94,30 @@ impl Apply<Reconfigure> for Queue {
         self.declare(settings.into());
         self.extension.is_configured = true;
         self.serve(cx);
+    }
+}
+
+impl Apply<Adjust> for Queue {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Adjust { mut policy, settings }: Adjust) -> Policy {
+        self.extend();
+        policy.group_concurrency = policy.group_concurrency.map(|tasks| tasks.clamp(1, GROUP_CONCURRENCY));
+        let limit = self.group_limit();
+        let yields = settings.is_none() && self.extension.is_configured;
+        self.policy = if yields { self.policy.or(policy) } else { policy.or(self.policy) };
+        if self.group_limit() != limit {
+            self.apply_group_limit(cx);
+        }
+        match settings {
+            Some(settings) => self.apply(cx, Reconfigure { settings }),
+            None => self.serve(cx),
+        }
+        self.policy
+    }
+}
+
+impl Answer<Policies> for Queue {
+    fn answer(&self, _: &QueryContext, _: Policies) -> (Policy, bool) {
+        (self.policy, self.undos.has_handler)
     }
 }
 

@@ -22,6 +22,7 @@ use super::keys::TaskKeys;
 use super::last_attempts::Holdback;
 use super::outcomes::Outcomes;
 use super::pacing::Pacing;
+use super::snapshot_steps::StepsForm;
 use super::task::{Additions, Details, Task};
 use super::waiting::FailureMark;
 use super::workers::{Activity, WorkerRecord};
@@ -92,6 +93,9 @@ struct AdditionsForm<'a> {
     /// If this field is written, the six optional fields before it must be written too.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
     control: Option<ControlForm>,
+    /// If this field is written, the seven optional fields before it must be written too.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
+    steps: Option<StepsForm<'a>>,
 }
 
 #[derive(Default, PartialEq, Serialize, Deserialize)]
@@ -210,7 +214,8 @@ impl Serialize for Queue {
             Some((*owner, (grant.task, self.in_hand.get(&grant.task)?.item.clone())))
         });
         let leases = self.grants.iter().filter(|(_, grant)| grant.is_claim());
-        let control = ControlForm::of(self);
+        let steps = StepsForm::of(self);
+        let control = ControlForm::of(self).or_else(|| steps.is_some().then(Default::default));
         let bounded_waits = BoundedWaitsForm::of(self).or_else(|| control.is_some().then(Default::default));
         let has_outcomes = bounded_waits.is_some() || !self.outcomes.is_empty();
         let last_attempts = LastAttemptsForm::of(self).or_else(|| has_outcomes.then(Default::default));
@@ -232,6 +237,7 @@ impl Serialize for Queue {
                 outcomes: has_outcomes.then(|| self.outcomes.clone()),
                 bounded_waits,
                 control,
+                steps,
             })
             .filter(|additions| *additions != AdditionsForm::default()),
         });
@@ -280,9 +286,10 @@ impl<'de> Deserialize<'de> for Queue {
             outcomes,
             bounded_waits,
             control,
+            steps,
         } = additions.unwrap_or_default();
         let mut queue = Queue {
-            settings: QueueSettings { limits: written.settings, timing, rate },
+            settings: QueueSettings { limits: written.settings, timing, rate, ..QueueSettings::default() },
             in_hand: tasks(written.in_hand.values().cloned().collect(), of_in_hand, to_in_hand).collect(),
             dead: tasks(written.dead.0, of_dead, to_dead).collect(),
             takers: written.takers,
@@ -317,6 +324,7 @@ impl<'de> Deserialize<'de> for Queue {
             return Err(D::Error::custom("a task has two owners"));
         }
         control.unwrap_or_default().restore(&mut queue);
+        steps.unwrap_or_default().restore(&mut queue);
         let alive = || queue.waiting.tasks().iter().chain(queue.in_hand.iter());
         let keys = TaskKeys::of(alive());
         let groups = Groups::of(alive());

@@ -1,13 +1,15 @@
 //! A single task, with its options and its history of failed attempts.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_resource::{ClusterTime, Index, memory};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::journal::{Journal, Step, Undo, shorten};
 use crate::queue::op::{
-    AttemptEnd, ERROR_BYTES, Extras, Item, KEPT_ERRORS, NewTask, Reader, Returned, TaskRecord,
+    AttemptEnd, Extras, Item, KEPT_ERRORS, NewTask, Outcome, Reader, Returned, TaskRecord, TaskState,
 };
 use crate::queue::settings::Timing;
 
@@ -52,6 +54,10 @@ struct RareDetails {
     /// Snapshots store this field separately, so that the other details keep the format of version 0.1.2.
     #[serde(skip)]
     additions: Option<Box<Additions>>,
+    /// Snapshots also store this field separately. It is shared, because changing one task in a map copies
+    /// its neighbors.
+    #[serde(skip)]
+    journal: Option<Arc<Journal>>,
 }
 
 /// The parts of a task that versions before 0.1.3 don't store.
@@ -165,6 +171,47 @@ impl Task {
         self.rare().additions.get_or_insert_default()
     }
 
+    pub(super) fn journal(&self) -> Option<&Journal> {
+        self.details.rare.as_ref()?.journal.as_deref()
+    }
+
+    pub(super) fn journal_mut(&mut self) -> &mut Journal {
+        Arc::make_mut(self.rare().journal.get_or_insert_default())
+    }
+
+    pub(super) fn steps(&self) -> &[Step] {
+        self.journal().map_or(&[], |journal| &journal.steps)
+    }
+
+    pub(super) fn has_steps(&self) -> bool {
+        !self.steps().is_empty()
+    }
+
+    pub(super) fn undo(&self) -> Option<&Undo> {
+        self.journal()?.undo.as_ref()
+    }
+
+    pub(super) fn needs_undo(&self) -> bool {
+        self.undo().is_some_and(|undo| !undo.record.is_done)
+    }
+
+    /// Returns the number of the current attempt, which is that of the undo handler if the task has died.
+    pub(super) fn attempt(&self) -> u32 {
+        self.undo().map_or(self.item.attempts, |undo| undo.record.attempts)
+    }
+
+    /// Returns the outcome of a task that is still in the queue, in the given state.
+    pub(super) fn outcome_in(&self, state: TaskState) -> Option<Outcome> {
+        let is_removed = self.undo().is_some_and(|undo| undo.record.is_removed);
+        (state == TaskState::Dead).then_some(if is_removed { Outcome::Removed } else { Outcome::Dead })
+    }
+
+    /// Returns the most recent error, skipping one that only says why the task was postponed.
+    pub(super) fn last_failure(&self) -> Option<&AttemptEnd> {
+        let mut errors = self.errors().iter().rev().map(|(_, error)| error);
+        errors.find(|error| error.reason != Returned::GivenBack || error.text.is_empty())
+    }
+
     pub(super) fn extras(&self) -> Option<&Extras> {
         self.additions().map(|additions| &additions.extras)
     }
@@ -213,6 +260,7 @@ impl Task {
         self.item.value.len()
             + self.key().map_or(0, str::len)
             + self.extras().map_or(0, Extras::bytes)
+            + self.journal().map_or(0, Journal::stored_bytes)
             + errors
             + TASK_BYTES
     }
@@ -235,7 +283,7 @@ impl Task {
             headers.map(|(name, value)| text(name) + text(value) + size_of::<(String, String)>()).sum();
         let errors: usize = self.errors().iter().map(|(_, error)| text(&error.text)).sum();
         let error_list = errors.min(1) * KEPT_ERRORS * size_of::<(ClusterTime, AttemptEnd)>();
-        let rare = key + group + headers + errors + error_list;
+        let rare = key + group + headers + errors + error_list + self.journal().map_or(0, Journal::memory);
         let boxes = size_of::<RareDetails>() + size_of::<Additions>() + 2 * memory::ALLOCATION;
         plain + rare + rare.min(1) * boxes
     }
@@ -243,8 +291,7 @@ impl Task {
     /// Records why the current attempt ended. If the most recent error has the same attempt number, the new
     /// error replaces it.
     pub(super) fn record(&mut self, now: ClusterTime, reason: Returned, mut text: String) {
-        text.truncate(text.floor_char_boundary(ERROR_BYTES));
-        text.shrink_to_fit();
+        shorten(&mut text);
         self.item.returned = Some(reason);
         let attempt = self.item.attempts;
         let errors = &mut self.rare().errors;

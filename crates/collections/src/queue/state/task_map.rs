@@ -5,6 +5,7 @@ use std::ops::Deref;
 use atomix_resource::Index;
 use imbl::OrdMap;
 
+use super::journal::Journal;
 use super::task::Task;
 
 /// A map from IDs to tasks, which tracks their total size in a snapshot and in memory.
@@ -15,12 +16,15 @@ pub(super) struct TaskMap {
     bytes: usize,
     /// Invariant: the sum of [`Task::memory`].
     memory: usize,
+    /// Invariant: the part of `memory` that steps use.
+    step_memory: usize,
 }
 
 impl TaskMap {
     pub(super) fn insert(&mut self, id: Index, task: Task) {
         self.bytes += task.stored_bytes();
         self.memory += task.memory();
+        self.step_memory += task.journal().map_or(0, Journal::step_memory);
         if let Some(replaced) = self.tasks.insert(id, task) {
             self.subtract(&replaced);
         }
@@ -33,6 +37,7 @@ impl TaskMap {
     fn subtract(&mut self, task: &Task) {
         self.bytes -= task.stored_bytes();
         self.memory -= task.memory();
+        self.step_memory -= task.journal().map_or(0, Journal::step_memory);
     }
 
     /// Returns a mutable reference to a task. The caller must not change the task's size, because the totals
@@ -49,6 +54,10 @@ impl TaskMap {
     /// Returns the approximate memory use of all tasks.
     pub(super) fn memory(&self) -> usize {
         self.memory
+    }
+
+    pub(super) fn step_memory(&self) -> usize {
+        self.step_memory
     }
 }
 

@@ -11,13 +11,14 @@ use atomix_resource::{
 use imbl::OrdMap;
 
 use super::Queue;
+use super::claimer::{Claimer, Skill};
 use super::items::page;
 use super::keys::Admission;
 use super::task::Task;
 use crate::queue::op::{
-    Acquit, Add, BATCH_TASKS, Cancel, Claim, Count, Enqueue, Extend, Extras, Fail, Find, FindExtras, Given,
-    List, ListExtras, NewTask, Reader, Rejected, Retry, Returned, Selector, Submitted, Summary, TaskCounts,
-    TaskState,
+    Acquit, Add, BATCH_TASKS, Cancel, Claim, ClaimWith, Count, Enqueue, Extend, Extras, Fail, Find,
+    FindExtras, Given, List, ListExtras, NewTask, Reader, Rejected, Retry, Returned, Selector, Submitted,
+    Summary, TaskCounts, TaskState,
 };
 
 impl Queue {
@@ -91,7 +92,7 @@ impl Queue {
         (summary, extras.cloned().unwrap_or_default())
     }
 
-    fn tasks_in(&self, state: TaskState) -> &OrdMap<Index, Task> {
+    pub(super) fn tasks_in(&self, state: TaskState) -> &OrdMap<Index, Task> {
         match state {
             TaskState::Waiting => self.waiting.tasks(),
             TaskState::InHand => &self.in_hand,
@@ -162,7 +163,20 @@ impl Apply<Acquit> for Queue {
 impl Apply<Claim> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Claim { wait, reader }: Claim) -> Verdict<Given> {
         self.extend();
-        self.request(cx, wait, Some(reader))
+        self.request(cx, wait, Some(reader.into()))
+    }
+}
+
+impl Apply<ClaimWith> for Queue {
+    fn apply(
+        &mut self,
+        cx: &mut CommandContext<'_>,
+        ClaimWith { wait, reader, undoes }: ClaimWith,
+    ) -> Verdict<Given> {
+        self.extend();
+        self.undos.has_handler |= undoes;
+        let skill = if undoes { Skill::Undo } else { Skill::Steps };
+        self.request(cx, wait, Some(Claimer { reader, skill }))
     }
 }
 
@@ -183,14 +197,20 @@ impl Apply<Fail> for Queue {
         if self.confirm_abort(cx, owner) {
             return false;
         }
-        // An attempt that exceeded its visibility timeout was already counted as failed.
-        let is_late = self.grants.get(&owner).is_some_and(|grant| !self.in_hand.contains_key(&grant.task));
-        let Some((id, mut task)) = self.take_from(cx, owner) else { return false };
         let reason = match retry {
             Retry::AfterBackoff | Retry::After(_) | Retry::Never => Returned::Failed,
             Retry::Postponed(_) => Returned::GivenBack,
             Retry::Unreadable(_) => Returned::Unreadable,
         };
+        if let Some(id) = self.undone_by(owner) {
+            self.release(cx, owner);
+            self.retry_undo(cx, id, (reason, error), retry);
+            self.serve(cx);
+            return true;
+        }
+        // An attempt that exceeded its visibility timeout was already counted as failed.
+        let is_late = self.grants.get(&owner).is_some_and(|grant| !self.in_hand.contains_key(&grant.task));
+        let Some((id, mut task)) = self.take_from(cx, owner) else { return false };
         match retry {
             Retry::AfterBackoff | Retry::After(_) if !cx.is_on(Feature::Evidence) => {
                 self.note_legacy_failure(cx, owner.session, &task);
@@ -207,7 +227,13 @@ impl Apply<Fail> for Queue {
         }
         self.tally.failed += u64::from(reason == Returned::Failed && !is_late);
         self.workers.note_activity(cx, owner.session);
-        task.record(cx.time(), reason, error);
+        if reason == Returned::GivenBack && task.journal().is_some_and(|journal| journal.is_asleep(cx.time()))
+        {
+            // A sleep is no error.
+            task.item.returned = Some(reason);
+        } else {
+            task.record(cx.time(), reason, error);
+        }
         self.retry(cx, id, task, retry);
         self.serve(cx);
         true
@@ -217,7 +243,7 @@ impl Apply<Fail> for Queue {
 impl Apply<Cancel> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Cancel { task }: Cancel) -> bool {
         self.extend();
-        self.select_all(&task).filter_map(|id| self.remove_waiting(cx, id)).count() > 0
+        self.select_all(&task).filter(|id| self.cancel_waiting(cx, *id)).count() > 0
     }
 }
 
@@ -240,9 +266,7 @@ impl Answer<List> for Queue {
 impl Answer<Find> for Queue {
     fn answer(&self, cx: &QueryContext, Find { task }: Find) -> Option<Summary> {
         let id = self.select(&task)?;
-        [TaskState::Waiting, TaskState::InHand, TaskState::Dead]
-            .into_iter()
-            .find_map(|state| Some(self.summary(cx.time(), state, id, self.tasks_in(state).get(&id)?)))
+        self.task(id).map(|(state, task)| self.summary(cx.time(), state, id, task))
     }
 }
 

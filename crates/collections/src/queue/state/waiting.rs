@@ -3,7 +3,7 @@
 //! Tasks with the same priority and the same *decliners* (the readers that couldn't decode them) form a
 //! *lane*, which is sorted by due time. Only the first task of each lane is a candidate for delivery, and a
 //! delay can elapse without any change to the state. A task that is *blocked* by another task with the same
-//! group or key isn't in any lane.
+//! group or key isn't in any lane. Tasks that have steps form separate lanes, which older workers skip.
 //!
 //! Last attempts have separate lanes. These tasks are grouped by the only worker that failed them, and tasks
 //! that failed on several workers form one more group. A lane contains just the first task of each such
@@ -20,9 +20,9 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use super::calendar::Calendar;
+use super::claimer::Claimer;
 use super::task::{Additions, Decliners, Task};
 use super::task_map::TaskMap;
-use crate::queue::op::Reader;
 
 /// `longest_wait` examines only a sample of the tasks: the first task of each lane, the first blocked task,
 /// and this many of the tasks with the lowest IDs.
@@ -46,12 +46,13 @@ pub(super) enum Withheld {
     All,
 }
 
-/// A task's position in the delivery order. Tasks that agree in the first three fields form a *lane*, which
+/// A task's position in the delivery order. Tasks that agree in the first four fields form a *lane*, which
 /// is sorted by due time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct SortKey {
     priority: Reverse<i8>,
     decliners: Decliners,
+    has_steps: bool,
     is_last_attempt: bool,
     due: ClusterTime,
     /// Breaks ties between equal due times. This is the task's ID, or the number that the task was given when
@@ -69,6 +70,7 @@ impl SortKey {
         SortKey {
             priority,
             decliners: task.decliners(),
+            has_steps: task.has_steps(),
             is_last_attempt: false,
             due: task.details.due.max(turn),
             number: number.max(id),
@@ -143,6 +145,10 @@ impl WaitingTasks {
     /// Returns the approximate memory use of the waiting tasks.
     pub(super) fn memory(&self) -> usize {
         self.tasks.memory()
+    }
+
+    pub(super) fn step_memory(&self) -> usize {
+        self.tasks.step_memory()
     }
 
     pub(super) fn tasks(&self) -> &OrdMap<Index, Task> {
@@ -290,10 +296,10 @@ impl WaitingTasks {
         self.order.range(head..=head.end_of_lane()).nth(1).copied()
     }
 
-    /// Returns the next task for a worker whose task type is `reader`. Pass [`Reader::ANY`] to find out
-    /// whether there is a task that at least one type of worker could receive.
-    pub(super) fn next(&self, reader: Reader, now: ClusterTime) -> Option<Index> {
-        self.next_except(reader, now, None, |_, _| Withheld::Nothing)
+    /// Returns the next task for a worker. Pass [`Claimer::ANY`] to find out whether there is a task that at
+    /// least one type of worker could receive.
+    pub(super) fn next(&self, claimer: impl Into<Claimer>, now: ClusterTime) -> Option<Index> {
+        self.next_except(claimer, now, None, |_, _| Withheld::Nothing)
     }
 
     /// Like [`WaitingTasks::next`], but skips the last attempts that `worker` must leave to other workers.
@@ -302,11 +308,13 @@ impl WaitingTasks {
     /// lane's tasks to skip.
     pub(super) fn next_except(
         &self,
-        reader: Reader,
+        claimer: impl Into<Claimer>,
         now: ClusterTime,
         worker: Option<SessionId>,
         withheld: impl Fn(Index, Decliners) -> Withheld,
     ) -> Option<Index> {
+        let claimer = claimer.into();
+        let reader = claimer.reader;
         let first_allowed =
             |head: SortKey| match head.is_last_attempt.then(|| withheld(head.id, head.decliners)) {
                 Some(Withheld::All) => None,
@@ -317,7 +325,9 @@ impl WaitingTasks {
         // only one that can.
         let rank = |head: &SortKey| (!head.decliners.accepts_reader(reader), head.due, head.number);
         let mut best: Option<SortKey> = None;
-        for head in self.heads().filter_map(first_allowed) {
+        for head in
+            self.heads().filter(|head| !head.has_steps || claimer.knows_steps()).filter_map(first_allowed)
+        {
             if best.is_some_and(|best| best.priority != head.priority) {
                 break;
             }

@@ -39,6 +39,10 @@ pub(super) struct WorkerRecord {
     /// The state that [`Feature::TaskControl`] added. Snapshots also store this field separately.
     #[serde(skip)]
     pub(super) holdback: Holdback,
+    /// Whether the worker's most recent claim accepted tasks with steps. Snapshots also store this field
+    /// separately.
+    #[serde(skip)]
+    pub(super) knows_steps: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -156,8 +160,11 @@ impl Queue {
                 self.workers.change(owner.session, |_| {});
                 self.workers.note_activity(cx, owner.session);
             }
-            for (taker, reader) in &self.extension.claims {
-                self.workers.change(taker.session, |record| record.reader = *reader);
+            for (taker, claimer) in &self.extension.claims {
+                self.workers.change(taker.session, |record| {
+                    record.reader = claimer.reader;
+                    record.knows_steps = claimer.knows_steps();
+                });
                 self.workers.note_activity(cx, taker.session);
             }
         }
@@ -182,8 +189,8 @@ impl Queue {
     /// Forgets a `Claim` request that is no longer waiting. Its worker still counts as present for one more
     /// session timeout.
     pub(super) fn end_claim(&mut self, cx: &Context<'_>, taker: Caller) {
-        if let Some(reader) = self.extension.claims.remove(&taker) {
-            self.note_presence(cx, taker.session, reader);
+        if let Some(claimer) = self.extension.claims.remove(&taker) {
+            self.note_presence(cx, taker.session, claimer.reader);
         }
     }
 

@@ -202,7 +202,7 @@ fn an_export_has_neither_an_aborted_task_nor_a_timed_pause() {
         into.copy_from_slice(&snapshot[at as usize..][..into.len()]);
         Ok(())
     };
-    let stored = stored_queue_with_ids(Stored::new(read_at, range), ClusterTime::ZERO).unwrap();
+    let stored = stored_queue(Stored::new(read_at, range), ClusterTime::ZERO).unwrap();
     assert!(!stored.is_paused && stored.resumes_in >= Some(DAY));
     assert_eq!(Vec::from_iter(stored.records.map(|record| record.unwrap().0)), [Some(id.next())]);
 }
@@ -255,7 +255,7 @@ fn the_bytes_of_task_control_never_change() {
     assert_eq!(postcard::to_allocvec(&commands).unwrap(), [0, 5, 1, 1, b'k', 6, 7]);
     assert_eq!(postcard::to_allocvec(&Aborted { first: Index(8), last: Index(9) }).unwrap(), [8, 9]);
 
-    let loopback = loopback();
+    let loopback = Loopback::new(register(Registry::new()).as_of("std/queue", 56));
     let tasks = numbers(&loopback, defaults().attempts(2));
     ready(tasks.submit(&1)).unwrap();
     let task = take(&tasks).unwrap();

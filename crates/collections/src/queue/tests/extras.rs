@@ -204,7 +204,12 @@ fn l18_hosts_that_disagree_about_a_zone_add_one_task_for_each_local_time() {
 fn the_bytes_of_later_operations_never_change() {
     let settings = defaults().attempts(3).backoff(MS, 2 * MS).rate_limit(7, 9 * MS);
     let task = NewTask { value: Bytes::from_static(b"v"), delay_ms: 0, priority: 0, key: None };
-    let extras = Extras { group: Some("g".into()), headers: vec![("h".into(), "w".into())], is_rerun: true };
+    let extras = Extras {
+        group: Some("g".into()),
+        headers: vec![("h".into(), "w".into())],
+        is_rerun: true,
+        keep_ms: 0,
+    };
     let span = Span { from: 1, to: 2 };
     let tick = LocalTick {
         name: "n".into(),

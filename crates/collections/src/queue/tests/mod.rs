@@ -13,6 +13,8 @@ mod pacing;
 mod quarantine;
 mod rejected;
 mod released;
+mod step_model;
+mod steps;
 mod task_model;
 mod tasks;
 mod unconfirmed;
@@ -26,7 +28,7 @@ use std::time::Duration;
 use atomix_resource::grant::{GrantEvent, Verdict, Wait};
 use atomix_resource::management::delete;
 use atomix_resource::stream::StreamEnd;
-use atomix_resource::{Index, Registry, Resource, ResourceError, Sequence, Session};
+use atomix_resource::{Index, Operation, Registry, Resource, ResourceError, Sequence, Session};
 use atomix_testkit::loopback::{Loopback, ready, started};
 use bytes::Bytes;
 use proptest::{collection::vec, prelude::*, test_runner::TestRunner};
@@ -40,6 +42,14 @@ type Numbers = DistributedTaskQueue<u8>;
 
 fn poll<T>(future: &mut Pin<&mut (impl Future<Output = T> + ?Sized)>) -> Poll<T> {
     future.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+}
+
+/// Lists the operations for results, steps and undoing, or all the others. Each list has its own model.
+fn operations(are_for_steps: bool) -> &'static str {
+    let is_for_steps =
+        |line: &&str| line.split(' ').next().and_then(|it| it.parse().ok()) >= Some(ClaimWith::NUMBER);
+    let lines = QueueOperations::LIST.lines().filter(|line| is_for_steps(line) == are_for_steps);
+    Vec::from_iter(lines).join("\n").leak()
 }
 
 const ATTEMPTS: u32 = 3;

@@ -1,7 +1,7 @@
 //! Submits a transaction's draft, and interprets the servers' decision.
 
 use atomix_protocol::{HasEffect, Index};
-use atomix_session::Completion;
+use atomix_session::{Completion, NotDone, SessionError};
 use bytes::Bytes;
 
 use super::draft::{Draft, DraftCondition, DraftEffect};
@@ -132,6 +132,12 @@ impl Draft {
                 Some(attempt) => attempt.settle(completion.await)?,
                 None => completion.await,
             };
+            let is_full = matches!(outcome, Err(SessionError::NotDone(NotDone::OverQuota | NotDone::Full)));
+            if is_full && std::mem::take(&mut self.may_shrink) {
+                self.effects.iter_mut().for_each(|effect| effect.preferred = None);
+                submitted = self.send()?;
+                continue;
+            }
             let (index, decision) = decision_in(outcome, &self.targets, self.all_parts(), &self.effects)?;
             match decision {
                 Ok(replies) => return self.complete(index, replies).await,

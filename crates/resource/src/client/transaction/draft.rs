@@ -98,6 +98,8 @@ pub(super) struct Draft {
     pub(super) error: Option<TransactionError>,
     /// Whether the commit waits until all live clients have received its events.
     pub(super) awaits_delivery: bool,
+    /// Whether a commit that doesn't fit within a quota is sent again without the preferred forms of its writes.
+    pub(super) may_shrink: bool,
     /// Wakes the task that runs this attempt's closure. `None` if the application calls `commit` itself
     /// instead of using a closure.
     pub(super) runner: Option<Waker>,

@@ -470,6 +470,13 @@ impl<R: Resource> Scope<'_, R> {
         }
     }
 
+    /// Like [`Scope::prefer`], but the commit also does without these forms if a quota or disk is full.
+    #[doc(hidden)]
+    pub fn prefer_within_quota<T, O: Operation>(&self, result: &Deferred<T>, command: &O) {
+        self.prefer(result, command);
+        self.transaction.draft.lock().may_shrink = true;
+    }
+
     /// Makes the commit wait until all live clients have received the transaction's events.
     ///
     /// See [`Handle::command_delivered`] for details.

@@ -39,6 +39,14 @@ pub(super) fn tasks() -> Table {
             writes cancel_by_key: tasks.cancel_by_key(KEY).await?;
             writes abort: tasks.abort(old(tasks).await?).await?;
             writes abort_by_key: tasks.abort_by_key(KEY).await?;
+            calls cancel_group: tasks.cancel_group("g").await?;
+            calls groups: tasks.groups(None).await?;
+            calls status: tasks.status(old(tasks).await?).await?;
+            calls history: tasks.history(old(tasks).await?).await?;
+            calls result: tasks.result::<Item>(completed(tasks, x).await?).await?;
+            calls skip_undo: tasks.skip_undo(old(tasks).await?).await?;
+            calls has_undo_handler: tasks.has_undo_handler().await?;
+            calls remove_undo_handler: tasks.remove_undo_handler().await?;
             calls run_now: tasks.run_now(old(tasks).await?).await?;
             calls run_now_by_key: tasks.run_now_by_key(KEY).await?;
             calls pause_for: tasks.pause_for(x.time()).await?;
@@ -66,6 +74,7 @@ pub(super) fn tasks() -> Table {
         }
         TakenTask {
             calls done: submitted_and_taken(tasks, x).await?.done().await?;
+            calls done_with: submitted_and_taken(tasks, x).await?.done_with(&x.value()).await?;
             calls fail: taken(tasks).await?.fail(Failure::retry_after(x.time(), "later")).await?;
             calls give_back: taken(tasks).await?.give_back().await?;
             calls run: taken(tasks).await?.run(async { user_code("a future") }).await?;
@@ -73,6 +82,10 @@ pub(super) fn tasks() -> Table {
         }
         Attempt {
             calls extend: taken(tasks).await?.attempt().extend(x.time()).await?;
+            calls progress: taken(tasks).await?.attempt().progress(&x.value()).await?;
+        }
+        TaskFollower {
+            calls next: tasks.follow(completed(tasks, x).await?).next().await?;
         }
         Worker {
             waits run: tasks.worker().concurrency(2).run(async |_, _| { user_code("a handler"); Ok(()) }).await?;
@@ -95,6 +108,16 @@ async fn taken(tasks: &Tasks) -> Step<TakenTask<Item>> {
 async fn submitted_and_taken(tasks: &Tasks, x: &Input) -> Step<TakenTask<Item>> {
     tasks.submit_with(&x.value(), TaskOptions::new().priority(1)).await?;
     Ok(tasks.take().await?)
+}
+
+/// Completes a task with a result that the queue keeps, and returns the task's ID.
+async fn completed(tasks: &Tasks, x: &Input) -> Step<Index> {
+    let options = TaskOptions::new().priority(2).keep_result(Duration::from_secs(600));
+    tasks.submit_with(&x.value(), options).await?;
+    let task = tasks.take().await?;
+    let id = task.attempt().id();
+    task.done_with(&x.value()).await?;
+    Ok(id)
 }
 
 /// Waits for the outcome of a task that is canceled right after its submission.

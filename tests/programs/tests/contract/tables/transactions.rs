@@ -203,6 +203,12 @@ pub(super) fn queue() -> Table {
                 commit!(queue.tasks => cancel(id))
             };
             writes cancel_by_key: commit!(queue.tasks => cancel_by_key(KEY));
+            writes abort: {
+                let id = queue.tasks.get_by_key(KEY).await?.map_or(Index(0), |task| task.id);
+                commit!(queue.tasks => abort(id))
+            };
+            writes abort_by_key: commit!(queue.tasks => abort_by_key(KEY));
+            calls discard: commit!(queue.tasks => discard(Index(0)));
         }
         TakenWithin {
             calls done: {

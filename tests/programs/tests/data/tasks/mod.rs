@@ -11,8 +11,10 @@
 
 mod handler;
 mod ledger;
+mod orders;
 mod release;
 mod submitter;
+mod tenants;
 mod ticks;
 mod workers;
 

@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use atomix_resource::{Consistency, Index, ResourceError};
+use futures_util::future::Either;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{DistributedTaskQueue, status};
 use crate::queue::error::QueueError;
-use crate::queue::op::{Abort, Cancel, Pause, PauseFor, Reconfigure, ResumesIn, RunNow, Selector};
+use crate::queue::op::{
+    Abort, Adjust, Cancel, CancelGroup, Pause, PauseFor, Policy, Reconfigure, ResumesIn, RunNow, Selector,
+};
 use crate::queue::settings::{QueueSettings, milliseconds};
 
 /// # Canceling tasks and running them early
@@ -35,6 +38,21 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     #[doc = atomix_resource::errors_doc!(write)]
     pub fn cancel_by_key(&self, key: &str) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
         self.handle().command(&Cancel { task: Selector::Key(key.into()) }).reply()
+    }
+
+    /// Cancels all waiting tasks of a [group](super::TaskOptions::group), and returns how many there were. Tasks
+    /// that are in progress continue.
+    ///
+    /// The tasks are canceled in batches of up to 1,000, with one command per batch. If you drop the future, no
+    /// more batches are sent. Tasks that are submitted during the call aren't canceled.
+    ///
+    /// # Errors
+    /// Returns [`ResourceError::NotUnderstood`], without changing anything, until the cluster has finished
+    /// upgrading to version 0.3.0. Otherwise, this method fails in the same cases as
+    /// [`DistributedTaskQueue::revive_all`].
+    pub fn cancel_group(&self, group: &str) -> impl Future<Output = Result<u64, QueueError>> + Send + use<T> {
+        let group = group.to_owned();
+        self.in_bulk(move |from| CancelGroup { group: group.clone(), from })
     }
 
     /// Cancels the task with the given ID, whether it is waiting or in progress. Returns `false` if the task
@@ -89,7 +107,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.handle().command(&Abort { task: Selector::Key(key.into()) }).reply()
     }
 
-    /// Ends the delay or backoff of the waiting task with the given ID, so that it is due now. Returns
+    /// Ends the delay, backoff or sleep of the waiting task with the given ID, so that it is due now. Returns
     /// `false` if the task is in progress, dead or no longer in the queue.
     ///
     /// The task keeps its ID, its attempt count and its place in its group. Like any due task, it still waits
@@ -231,7 +249,9 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         async move { Ok(status.await?.is_paused) }
     }
 
-    /// Replaces all of the queue's settings. You can call this method while the queue is in use.
+    /// Replaces all of the queue's settings. You can call this method while the queue is in use. Only
+    /// [`keep_results`](QueueSettings::keep_results) and [`group_concurrency`](QueueSettings::group_concurrency)
+    /// keep their values if you leave them out.
     ///
     /// Handles that were opened with other settings keep working under the new ones. From then on, opening
     /// the queue with different settings succeeds and logs a warning instead of failing. Attempts that are in
@@ -262,7 +282,14 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         settings: QueueSettings,
     ) -> impl Future<Output = Result<(), QueueError>> + Send + use<T> {
         let checked = settings.check(self.path());
-        let call = checked.map(|()| self.handle().command(&Reconfigure { settings: settings.into() }));
-        async move { call?.reply().await }
+        let (policy, settings) = (settings.policy, settings.into());
+        let call = checked.map(|()| {
+            if policy == Policy::default() {
+                return Either::Left(self.handle().command(&Reconfigure { settings }).reply());
+            }
+            let call = self.handle().command(&Adjust { policy, settings: Some(settings) });
+            Either::Right(async move { Ok(call.await.map(drop)?) })
+        });
+        async move { call?.await }
     }
 }

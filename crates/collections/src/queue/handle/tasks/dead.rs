@@ -32,7 +32,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     ///
     /// The task returns to its position in the queue with a fresh set of attempts. Returns `false` if there
     /// is no dead task with this ID, or if another task with the same deduplication key is waiting or in
-    /// progress.
+    /// progress. It also returns `false` once an [undo handler](crate::queue::Worker::undo) has started on the
+    /// task. A revived task keeps the outputs of its steps.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -73,7 +74,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.in_bulk(|from| ReviveAll { from })
     }
 
-    /// Permanently removes a dead task. Returns `false` if there is no dead task with this ID.
+    /// Permanently removes a dead task. Returns `false` if there is no dead task with this ID, or if it still
+    /// needs [undoing](crate::queue::Worker::undo).
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -81,7 +83,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.handle().command(&Discard { item: id }).reply()
     }
 
-    /// Permanently removes all dead tasks, and returns how many were removed.
+    /// Permanently removes all dead tasks that need no undoing, and returns how many were removed.
     ///
     /// The tasks are removed in batches, in the same way as [`DistributedTaskQueue::revive_all`] revives
     /// them. If you drop the future, no more batches are sent.
@@ -115,11 +117,12 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         }
     }
 
-    fn in_bulk<O>(
+    pub(super) fn in_bulk<O, C>(
         &self,
-        command: fn(Option<Cursor>) -> O,
-    ) -> impl Future<Output = Result<u64, QueueError>> + Send + use<T, O>
+        command: C,
+    ) -> impl Future<Output = Result<u64, QueueError>> + Send + use<T, O, C>
     where
+        C: Fn(Option<Cursor>) -> O + Send,
         O: Operation<Reply = BulkProgress>,
         Queue: Apply<O>,
     {
@@ -130,8 +133,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
             while next.is_some() {
                 let later = handle.command(&command(next));
                 let (_, progress) = later.await.map_err(|error| {
-                    let progress =
-                        format!("at least {tasks} dead tasks were handled before an error occurred");
+                    let progress = format!("at least {tasks} tasks were handled before an error occurred");
                     QueueError::from(error).after_steps(&progress)
                 })?;
                 tasks += progress.tasks;

@@ -14,8 +14,8 @@ use crate::queue::error::QueueError;
 use crate::queue::handle::read;
 use crate::queue::handle::schedule::wall_clock::{WallTime, from_millis};
 use crate::queue::op::{
-    Aborted, AttemptEnd, Count, Extras, FindExtras, Inspection, ListExtras, Returned, Selector, Summary,
-    TaskCounts, TaskState,
+    Aborted, AttemptEnd, Count, Extras, FindExtras, GroupInfo, Inspection, ListExtras, ListGroups, Returned,
+    Selector, Summary, TaskCounts, TaskState,
 };
 
 /// A task in a queue, along with its current state, options and recent errors.
@@ -95,18 +95,23 @@ impl fmt::Display for AttemptError {
 }
 
 impl AttemptError {
-    fn new((age_ms, AttemptEnd { attempt, reason, text }): (u64, AttemptEnd)) -> Self {
-        let text = match reason {
-            Returned::TooSlow => {
-                "the attempt exceeded the queue's visibility timeout (patience) or time limit".into()
-            }
-            Returned::SessionEnded => "the worker's session ended".into(),
-            Returned::GivenBack if text.is_empty() => {
-                "a worker was again dropped or closed while it was running the task".into()
-            }
-            _ => text,
-        };
-        AttemptError { attempt, age: Duration::from_millis(age_ms), reason, text }
+    pub(super) fn new((age_ms, end): (u64, AttemptEnd)) -> Self {
+        let AttemptEnd { attempt, reason, .. } = end;
+        AttemptError { attempt, age: Duration::from_millis(age_ms), reason, text: error_text(end) }
+    }
+}
+
+/// Returns the handler's error message, or describes how the attempt ended if the handler reported none.
+pub(super) fn error_text(AttemptEnd { reason, text, .. }: AttemptEnd) -> String {
+    match reason {
+        Returned::TooSlow => {
+            "the attempt exceeded the queue's visibility timeout (patience) or time limit".into()
+        }
+        Returned::SessionEnded => "the worker's session ended".into(),
+        Returned::GivenBack if text.is_empty() => {
+            "a worker was again dropped or closed while it was running the task".into()
+        }
+        _ => text,
     }
 }
 
@@ -221,6 +226,23 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     #[doc = atomix_resource::errors_doc!(read)]
     pub fn counts(&self) -> impl Future<Output = Result<TaskCounts, QueueError>> + Send + use<T> {
         self.handle().query(&Count {}, Consistency::Linearizable).reply()
+    }
+
+    /// Returns one page of the [groups](super::TaskOptions::group) that have unfinished tasks, in an arbitrary but
+    /// stable order.
+    ///
+    /// Pass `None` as `after` to get the first page. To get the next page, pass the name of the last group that
+    /// you received. An empty page means that there are no more groups.
+    ///
+    /// # Errors
+    /// This method fails in the same cases as [`DistributedTaskQueue::status`].
+    pub fn groups(
+        &self,
+        after: Option<&str>,
+    ) -> impl Future<Output = Result<Vec<GroupInfo>, QueueError>> + Send + use<T> {
+        self.handle()
+            .query(&ListGroups { after: after.map(str::to_owned) }, Consistency::Linearizable)
+            .reply()
     }
 
     /// Returns how long the oldest waiting task has waited since it became due.

@@ -1,11 +1,14 @@
 //! The client-side handle of a task queue.
 
 mod opening;
+mod options;
 
 // Rustdoc shows the methods of these modules in this order. Blank lines keep rustfmt from sorting them.
 mod submitting;
 
 mod outcomes;
+
+mod results;
 
 mod working;
 
@@ -17,6 +20,8 @@ mod listing;
 
 mod dead;
 
+mod history;
+
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
@@ -27,13 +32,16 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub use self::dead::DeadTask;
+pub(super) use self::history::history;
+pub use self::history::{StepInfo, TaskHistory};
 pub use self::listing::{AttemptError, TaskInfo};
-pub(super) use self::opening::status;
-pub(super) use self::submitting::FullTask;
-pub use self::submitting::TaskOptions;
+pub(super) use self::opening::{policy, status};
+pub(super) use self::options::FullTask;
+pub use self::options::TaskOptions;
+pub use self::results::{TaskFollower, TaskStatus, UndoStatus};
 use super::DistributedQueue;
 use super::within::TaskQueueWithin;
-use super::worker::{LostAttempts, Shortage};
+use super::worker::{LostAttempts, Shortage, Upgrade};
 use crate::queue::op::Reader;
 use crate::queue::settings::QueueSettings;
 use crate::queue::state::Queue;
@@ -49,9 +57,10 @@ use crate::queue::state::Queue;
 /// | To do this | Use |
 /// |---|---|
 /// | Submit a task with options, or in a transaction | [`submit_with`](Self::submit_with), [`within`](Self::within) |
+/// | Wait for a result, or follow a task | [`result`](Self::result), [`status`](Self::status), [`follow`](Self::follow) |
 /// | Submit tasks on a schedule, as cron does | [`schedule`](Self::schedule) |
 /// | Inspect waiting or dead tasks | [`counts`](Self::counts), [`list`](Self::list) |
-/// | Cancel a task, or run it early | [`cancel`](Self::cancel), [`abort`](Self::abort), [`run_now`](Self::run_now) |
+/// | Cancel a task, or run it early | [`cancel`](Self::cancel), [`abort`](Self::abort), [`cancel_group`](Self::cancel_group), [`run_now`](Self::run_now) |
 /// | Retry or remove a dead task | [`revive`](Self::revive), [`discard`](Self::discard) |
 /// | Pause the queue or change its settings | [`pause`](Self::pause), [`pause_for`](Self::pause_for), [`resume`](Self::resume), [`configure`](Self::configure) |
 ///
@@ -63,6 +72,7 @@ pub struct DistributedTaskQueue<T> {
     pub(super) reader: Arc<OnceLock<Reader>>,
     pub(super) lost: LostAttempts,
     pub(super) shortage: Shortage,
+    pub(super) upgrade: Upgrade,
 }
 
 /// # Transactions
@@ -137,6 +147,7 @@ impl<T> ResourceHandle for DistributedTaskQueue<T> {
             reader: Arc::default(),
             lost: LostAttempts::default(),
             shortage: Shortage::default(),
+            upgrade: Upgrade::default(),
         }
     }
 
@@ -158,6 +169,7 @@ impl<T> Clone for DistributedTaskQueue<T> {
             reader: self.reader.clone(),
             lost: self.lost.clone(),
             shortage: self.shortage.clone(),
+            upgrade: self.upgrade.clone(),
         }
     }
 }

@@ -2,12 +2,14 @@
 
 use std::future::ready;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use atomix_resource::text::brief;
 use atomix_resource::{Consistency, Handle, NotDone, ResourceError, Session, Sharing, open_checked};
 use futures_util::future::Either;
 
-use crate::queue::op::{Agree, Declare, QueueStatus, Status};
+use crate::queue::op::{Adjust, Agree, Declare, Policies, Policy, QueueStatus, Status};
 use crate::queue::settings::QueueSettings;
 use crate::queue::state::Queue;
 
@@ -19,11 +21,20 @@ pub(super) fn open(
     wanted: Option<QueueSettings>,
     sharing: Sharing,
 ) -> impl Future<Output = Result<Handle<Queue>, ResourceError>> + Send + use<> {
+    let named = wanted.unwrap_or_default().policy;
+    let wanted = wanted.map(|wanted| QueueSettings { policy: Policy::default(), ..wanted });
     let own = wanted.filter(|wanted| *wanted != QueueSettings::default());
     if let Err(error) = wanted.unwrap_or_default().check(path) {
         return Either::Left(ready(Err(error)));
     }
-    let check = move |handle| async move { agree(&handle, wanted).await };
+    let has_opened = AtomicBool::new(false);
+    let check = move |handle| {
+        let is_recovery = has_opened.swap(true, Relaxed);
+        async move {
+            agree(&handle, wanted).await?;
+            adjust(&handle, named, is_recovery).await
+        }
+    };
     Either::Right(open_checked(session, path, &own, sharing, check))
 }
 
@@ -59,6 +70,34 @@ async fn agree(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<
         found,
         "ignoring the settings that this client requested, because the queue's settings were set with `configure`"
     );
+    Ok(())
+}
+
+/// Sets the settings that only change when they are named. After a session recovery, this only restores those
+/// that the queue has lost, because a newer deployment may have changed the others.
+async fn adjust(handle: &Handle<Queue>, named: Policy, is_recovery: bool) -> Result<(), ResourceError> {
+    if named == Policy::default() {
+        return Ok(());
+    }
+    let found = policy(handle).await?;
+    let wanted = if is_recovery { found.or(named) } else { named.or(found) };
+    if wanted == found {
+        return Ok(());
+    }
+    let policy = if is_recovery { wanted } else { named };
+    let found = match handle.command(&Adjust { policy, settings: None }).await {
+        // The client couldn't submit or take a task anyway.
+        Err(ResourceError::NotDone(NotDone::Forbidden)) => return Ok(()),
+        adjusted => adjusted?.1,
+    };
+    if policy.or(found) != found {
+        tracing::warn!(
+            queue = handle.path(),
+            wanted = ?named,
+            ?found,
+            "ignoring the settings that this client requested, because the queue's settings were set with `configure`"
+        );
+    }
     Ok(())
 }
 
@@ -100,4 +139,18 @@ pub(in crate::queue::handle) fn status(
     handle: &Handle<Queue>,
 ) -> impl Future<Output = Result<QueueStatus, ResourceError>> + Send + use<> {
     handle.query(&Status {}, Consistency::Linearizable).reply()
+}
+
+/// Immediately queries the settings that [`status`] doesn't report.
+pub(in crate::queue::handle) fn policy(
+    handle: &Handle<Queue>,
+) -> impl Future<Output = Result<Policy, ResourceError>> + Send + use<> {
+    let policies = handle.query(&Policies {}, Consistency::Linearizable);
+    async move {
+        match policies.await {
+            // A cluster that hasn't enabled this query has no such settings either.
+            Err(ResourceError::NotUnderstood { .. }) => Ok(Policy::default()),
+            policies => Ok(policies?.1.0),
+        }
+    }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use atomix_resource::grant::{Denied, Requests, Wait};
 use atomix_resource::{Consistency, Handle, Index, ResourceError, Session};
-use futures_util::future::maybe_done;
+use futures_util::future::{Either, maybe_done};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Mutex;
@@ -16,13 +16,17 @@ use crate::queue::error::QueueError;
 use crate::queue::handle::traces::Submission;
 use crate::queue::handle::worker::rejections::noted;
 use crate::queue::handle::worker::room::with_room;
-use crate::queue::op::{AddTracked, AwaitOutcome, Given, Outcome, Submitted, Track, Tracking};
+use crate::queue::op::{AddKept, AddTracked, AwaitOutcome, Given, Outcome, Submitted, Track, Tracking};
 use crate::queue::state::Queue;
 
 /// The first delay between two reads of an outcome. The delay then grows, so that a short task is noticed
 /// quickly and a long one causes little load.
-const FIRST_PAUSE: Duration = Duration::from_millis(2);
+pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+
+pub(super) fn longer(pause: Duration) -> Duration {
+    (pause + pause / 2).min(LONGEST_PAUSE)
+}
 
 /// # Waiting for a task's outcome
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
@@ -30,7 +34,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     ///
     /// The task is submitted when you call this method, and remains in the queue if you drop the future. If
     /// the client recovers from a lost session, the wait continues. For that purpose, the queue keeps the
-    /// outcome for ten to twenty minutes.
+    /// outcome for ten to twenty minutes. If you need the task's value or error, use [`result`](Self::result).
     ///
     /// # Errors
     /// This method fails in the same cases as [`DistributedTaskQueue::submit`]. If the task was submitted but
@@ -115,11 +119,18 @@ fn add_tracked(
     queue: &Handle<Queue>,
     (task, extras): FullTask,
 ) -> impl Future<Output = Result<Submitted, QueueError>> + Send + use<> {
+    if extras.keep_ms > 0 {
+        let command = AddKept::of(vec![(task, extras)]);
+        return Either::Left(with_room(queue, move |queue| {
+            let call = queue.command(&command);
+            async move { Ok(call.await?.1.map_err(noted)?.pop().ok_or(ResourceError::Undecodable)?) }
+        }));
+    }
     let command = AddTracked { task, extras };
-    with_room(queue, move |queue| {
+    Either::Right(with_room(queue, move |queue| {
         let call = queue.command(&command);
         async move { call.await?.1.map_err(noted) }
-    })
+    }))
 }
 
 /// Drives `wait` in the background until the application polls the returned future. Otherwise, an outcome could
@@ -162,6 +173,6 @@ async fn outcome_of(queue: &Arc<Requests<Queue>>, task: Index) -> Result<Outcome
         }
         let session = handle.session();
         session.sleep_until(session.now() + pause).await;
-        pause = (pause + pause / 2).min(LONGEST_PAUSE);
+        pause = longer(pause);
     }
 }

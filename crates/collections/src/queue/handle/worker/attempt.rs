@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::future::pending;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -54,6 +55,9 @@ pub(super) struct Inner {
     pub(super) ticket: Ticket,
     pub(super) extras: Extras,
     pub(super) waited: Option<Duration>,
+    pub(super) is_undo: bool,
+    /// The number of calls that have begun a step.
+    pub(super) steps: AtomicU64,
     /// The worker's shutdown phase, or `None` if the attempt isn't run by a [`Worker`](super::Worker).
     pub(super) phase: Option<watch::Receiver<Phase>>,
     pub(super) completion: Completion,
@@ -92,6 +96,13 @@ impl Attempt {
     #[must_use]
     pub fn is_last(&self) -> bool {
         self.0.ticket.is_last
+    }
+
+    /// Returns `true` if this is an attempt to [undo](super::Worker::undo) the task. Such attempts have their own
+    /// numbers, and are never the last.
+    #[must_use]
+    pub fn is_undo(&self) -> bool {
+        self.0.is_undo
     }
 
     /// Returns `true` if the task is suspected of crashing the processes that ran it.

@@ -5,6 +5,7 @@ use std::any::type_name;
 use std::future::ready;
 use std::panic::{Location, catch_unwind};
 use std::pin::pin;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -24,12 +25,14 @@ use super::failure::Failure;
 use super::lost::LostAttempts;
 use super::measuring::{Ending, Measurement};
 use super::rejections::Rejections;
+use super::requesting::Request;
 use super::room::Waiting;
 use super::shortage::Shortage;
+use super::undoing::EncodedResult;
 use crate::queue::error::QueueError;
 use crate::queue::handle::tasks::DistributedTaskQueue;
 use crate::queue::handle::within::Completion;
-use crate::queue::op::{Claim, Done, Fail, Given, Leave, Reader, Retry, Returned};
+use crate::queue::op::{Complete, Done, Dropped, Fail, Given, Leave, Reader, Retry, Returned};
 use crate::queue::settings::milliseconds;
 use crate::queue::state::Queue;
 
@@ -52,6 +55,8 @@ pub(super) struct Claimant {
     /// The source location of the application's call, which identifies the claim in logs and errors.
     pub(super) location: &'static Location<'static>,
     pub(super) phase: Option<watch::Receiver<Phase>>,
+    /// Whether the code has an undo handler.
+    pub(super) undoes: bool,
 }
 
 impl<T: DeserializeOwned> DistributedTaskQueue<T> {
@@ -68,8 +73,10 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
         let reader = self.reader.get().copied().unwrap_or(Reader::ANY);
         let (lost, shortage) = (self.lost.clone(), self.shortage.clone());
         let acquittal = lost.report(queue.handle());
-        let request = || queue.request_with_wait(claimant.location, &Claim { wait, reader }, wait, until);
-        let request = self.handle().check_owners().map(|()| request());
+        let Claimant { location, undoes, .. } = *claimant;
+        let upgrade = self.upgrade.clone();
+        let request = Request { queue: queue.clone(), upgrade, location, reader, undoes, wait, until };
+        let request = self.handle().check_owners().map(|()| request.send());
         async move {
             let request = request?;
             // Stop waiting for the report of lost attempts once the request has a result, because the report
@@ -84,6 +91,7 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
             let (ticket, tail) =
                 postcard::take_from_bytes(&item.value).map_err(|_| ResourceError::Undecodable)?;
             let (extras, tail) = postcard::take_from_bytes(tail).unwrap_or_default();
+            let is_undo = postcard::from_bytes(tail).is_ok_and(|(_, is_undo): (u64, bool)| is_undo);
             let present = queue.handle().pinned();
             if !Arc::ptr_eq(present.session(), hold.session()) {
                 return Err(queue.handle().session_ended().into());
@@ -96,7 +104,9 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
                 number: item.attempts,
                 ticket,
                 extras,
-                waited: postcard::from_bytes(tail).ok().map(Duration::from_millis),
+                waited: postcard::from_bytes(tail).ok().map(Duration::from_millis).filter(|_| !is_undo),
+                is_undo,
+                steps: AtomicU64::new(0),
                 rejections,
                 phase,
                 completion: Completion::default(),
@@ -132,7 +142,7 @@ fn reader_of<T: DeserializeOwned>() -> Reader {
 }
 
 /// Retries a request after transient errors and session recoveries, until it succeeds or fails permanently.
-pub(super) async fn persist<G, F>(
+pub(in crate::queue::handle) async fn persist<G, F>(
     queue: &Requests<Queue>,
     mut request: impl FnMut() -> F,
 ) -> Result<G, QueueError>
@@ -166,7 +176,7 @@ impl TaskClaim {
     /// the handler was dropped because the task was lost.
     pub(super) async fn run(
         mut self,
-        handler: impl Future<Output = Result<(), Failure>> + Unpin,
+        handler: impl Future<Output = Result<Option<EncodedResult>, Failure>> + Unpin,
     ) -> Option<Report> {
         let handler = handler.instrument(self.measurement.span.clone());
         let handler = self.attempt.0.rejections.clone().watch(handler);
@@ -222,7 +232,7 @@ impl TaskClaim {
     }
 
     /// Immediately reports the attempt's result, unless a transaction already completed the task.
-    pub(super) fn report(mut self, result: Result<(), Failure>) -> Report {
+    pub(super) fn report(mut self, result: Result<Option<EncodedResult>, Failure>) -> Report {
         let Inner { queue, request, completion, .. } = &*self.attempt.0;
         if result.is_ok() {
             self.shortage.note_success(self.attempt.id());
@@ -232,7 +242,8 @@ impl TaskClaim {
             return Box::pin(ready(Ok(true)));
         }
         let call = match result {
-            Ok(()) => {
+            Ok(Some(result)) => return self.complete(result),
+            Ok(None) => {
                 self.measurement.end(Ending::Done);
                 queue.reserved().command(&Done { request: *request })
             }
@@ -243,6 +254,36 @@ impl TaskClaim {
             }
         };
         self.end_with(call)
+    }
+
+    /// Immediately completes the task with a result. If the cluster rejects that, completes it without one.
+    fn complete(mut self, result: EncodedResult) -> Report {
+        self.measurement.end(Ending::Done);
+        self.note_if_lost();
+        let (queue, request) = (self.attempt.0.queue.reserved(), self.attempt.0.request);
+        if let Err(dropped) = &result {
+            self.warn_of(*dropped);
+        }
+        let call = queue.command(&Complete { request, result });
+        Box::pin(async move {
+            let (_, has_counted) = match call.await {
+                Err(error) if error.is_not_done() => match Dropped::of(&error) {
+                    Some(dropped) => {
+                        self.warn_of(dropped);
+                        queue.command(&Complete { request, result: Err(dropped) }).await?
+                    }
+                    None => queue.command(&Done { request }).await?,
+                },
+                reply => reply?,
+            };
+            self.hold.ended();
+            Ok(has_counted)
+        })
+    }
+
+    fn warn_of(&self, dropped: Dropped) {
+        let (queue, task) = (self.attempt.0.queue.path(), self.attempt.id().0);
+        tracing::warn!(queue, task, task_text = %task, "completing a task without its result, because {dropped}");
     }
 
     /// Immediately returns the task to the queue, without using up an attempt.

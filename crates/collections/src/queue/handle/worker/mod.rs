@@ -7,10 +7,13 @@ mod failure;
 mod lost;
 mod measuring;
 pub(super) mod rejections;
+mod requesting;
 pub(super) mod room;
 mod shortage;
 mod spawned;
+mod steps;
 mod taken;
+mod undoing;
 
 use std::convert::Infallible;
 use std::fmt;
@@ -30,11 +33,16 @@ use tokio::sync::watch;
 pub use self::attempt::Attempt;
 use self::attempt::Phase;
 use self::calling::{call_mut, call_shared};
+pub(super) use self::claim::persist;
 use self::claim::{Claimant, Report, TaskClaim};
 pub use self::failure::{Failure, IntoFailure};
 pub(super) use self::lost::LostAttempts;
+pub(super) use self::requesting::Upgrade;
 pub(super) use self::shortage::Shortage;
+pub use self::steps::{Step, StepWithin};
 pub use self::taken::TakenTask;
+use self::undoing::UndoHandler;
+pub(super) use self::undoing::{EncodedResult, encode_result};
 use super::tasks::DistributedTaskQueue;
 use crate::queue::error::QueueError;
 use crate::queue::op::{Leave, QUARANTINE};
@@ -53,7 +61,7 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
     mut handler: impl AsyncFnMut(T) -> Result<(), E>,
     into_failure: fn(E) -> Failure,
 ) -> Result<Infallible, QueueError> {
-    let claimant = Claimant { location, phase: None };
+    let claimant = Claimant { location, phase: None, undoes: false };
     let mut report = None;
     loop {
         // Send the previous task's result and the request for the next task in one round trip. We can ignore
@@ -62,7 +70,7 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
         let attempt = claimed.attempt.clone();
         let handling = async {
             let task = tasks.decode(&attempt)?;
-            call_mut(&mut handler, task).await.map_err(into_failure)
+            call_mut(&mut handler, task).await.map(|()| None).map_err(into_failure)
         };
         // Box the handler's future. Otherwise, each future that wraps it would reserve space for its own
         // copy.
@@ -102,15 +110,18 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
 /// This makes it less likely that the suspect task uses up all the attempts of the tasks that ran alongside
 /// it.
 #[must_use = "a worker does nothing until you run it"]
-pub struct Worker<T> {
+pub struct Worker<T, R = ()> {
     tasks: DistributedTaskQueue<T>,
     location: &'static Location<'static>,
     concurrency: usize,
     grace: Option<Duration>,
+    undo: Option<UndoHandler<T>>,
+    /// Encodes the handler's result. This is `None` unless the application called [`Worker::returning`].
+    encode: Option<fn(&R) -> EncodedResult>,
 }
 
 /// # Settings
-impl<T: Serialize + DeserializeOwned> Worker<T> {
+impl<T: Serialize + DeserializeOwned, R> Worker<T, R> {
     /// Sets the maximum number of handlers that the worker runs at the same time. The default is 1, and a
     /// value of 0 is treated as 1.
     pub fn concurrency(self, handlers: usize) -> Self {
@@ -129,7 +140,7 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
 }
 
 /// # Running handlers that borrow
-impl<T: Serialize + DeserializeOwned> Worker<T> {
+impl<T: Serialize + DeserializeOwned, R> Worker<T, R> {
     /// Runs `handler` for each task until `stop` resolves, and then shuts down gracefully. This method
     /// doesn't spawn any tokio tasks.
     ///
@@ -144,9 +155,9 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
     pub async fn run_until(
         self,
         stop: impl Future,
-        handler: impl AsyncFn(T, Attempt) -> Result<(), Failure>,
+        handler: impl AsyncFn(T, Attempt) -> Result<R, Failure>,
     ) -> Result<(), QueueError> {
-        self.drive(pin!(stop), |claimed| handle(&self.tasks, &handler, claimed)).await
+        self.drive(pin!(stop), |claimed| handle(&self, &handler, claimed)).await
     }
 
     /// Runs `handler` for each task until you drop the returned future or an error occurs. This method
@@ -160,7 +171,7 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
     /// This method fails in the same cases as [`Worker::run_spawned_until`].
     pub async fn run(
         self,
-        handler: impl AsyncFn(T, Attempt) -> Result<(), Failure>,
+        handler: impl AsyncFn(T, Attempt) -> Result<R, Failure>,
     ) -> Result<Infallible, QueueError> {
         self.run_until(pending::<Infallible>(), handler).await?;
         unreachable!("a worker without a stop signal should only exit with an error")
@@ -169,9 +180,11 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
 
 impl<T: Serialize + DeserializeOwned> Worker<T> {
     pub(super) fn new(tasks: DistributedTaskQueue<T>, location: &'static Location<'static>) -> Self {
-        Worker { tasks, location, concurrency: 1, grace: None }
+        Worker { tasks, location, concurrency: 1, grace: None, undo: None, encode: None }
     }
+}
 
+impl<T: Serialize + DeserializeOwned, R> Worker<T, R> {
     /// Claims tasks and calls `start` for each one until `stop` resolves, and then shuts the worker down.
     async fn drive<H: Future<Output = Option<Report>>>(
         &self,
@@ -179,7 +192,8 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
         start: impl Fn(TaskClaim) -> H,
     ) -> Result<(), QueueError> {
         let (phase, receiver) = watch::channel(Phase::Running);
-        let claimant = Claimant { location: self.location, phase: Some(receiver) };
+        let claimant =
+            Claimant { location: self.location, phase: Some(receiver), undoes: self.undo.is_some() };
         let mut window = Window { size: 1, max: self.concurrency };
         let mut claims = FuturesUnordered::new();
         let mut running = Handlers::new();
@@ -276,15 +290,20 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
 }
 
 /// Runs one attempt. Returns the pending report of its result, or `None` if the worker lost the task.
-async fn handle<T: DeserializeOwned, H: AsyncFn(T, Attempt) -> Result<(), Failure>>(
-    tasks: &DistributedTaskQueue<T>,
+async fn handle<T: DeserializeOwned, R, H: AsyncFn(T, Attempt) -> Result<R, Failure>>(
+    worker: &Worker<T, R>,
     handler: &H,
     claimed: TaskClaim,
 ) -> Option<Report> {
     let attempt = claimed.attempt.clone();
     let handling = async move {
-        let task = tasks.decode(&attempt)?;
-        call_shared(handler, task, attempt).await
+        if let Some(undo) = worker.undo.as_ref().filter(|_| attempt.is_undo()) {
+            let undoing = undo(worker.tasks.decode(&attempt)?, attempt);
+            return undoing.await.map(|()| None);
+        }
+        let task = worker.tasks.decode(&attempt)?;
+        let result = call_shared(handler, task, attempt).await?;
+        Ok(worker.encode.map(|encode| encode(&result)))
     };
     claimed.run(Box::pin(handling)).await
 }
@@ -342,7 +361,7 @@ impl Window {
     }
 }
 
-impl<T> fmt::Debug for Worker<T> {
+impl<T, R> fmt::Debug for Worker<T, R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Worker")
             .field("concurrency", &self.concurrency)

@@ -20,7 +20,7 @@ use crate::queue::op::Leave;
 use crate::queue::state::Queue;
 
 /// # Running a worker
-impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
+impl<T: Serialize + DeserializeOwned + Send + 'static, R: Send + 'static> Worker<T, R> {
     /// Runs `handler` for each task until `stop` resolves, and then shuts down gracefully.
     ///
     /// Each attempt runs a clone of `handler` in a separate tokio task. A handler that is CPU-heavy or blocks
@@ -69,22 +69,21 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
     ///   client doesn't recover.
     ///
     /// The worker shuts down gracefully before it returns an error.
-    pub async fn run_spawned_until<H, F>(self, stop: impl Future, handler: H) -> Result<(), QueueError>
+    pub async fn run_spawned_until<H, F>(mut self, stop: impl Future, handler: H) -> Result<(), QueueError>
     where
         H: FnOnce(T, Attempt) -> F + Clone + Send + Sync + 'static,
-        F: Future<Output = Result<(), Failure>> + Send + 'static,
+        F: Future<Output = Result<R, Failure>> + Send + 'static,
     {
         let places = Arc::new(Semaphore::new(self.concurrency.min(Semaphore::MAX_PERMITS)));
+        if let Some(undo) = self.undo.take() {
+            let places = places.clone();
+            self.undo = Some(Arc::new(move |task, attempt: Attempt| {
+                Box::pin(spawn_in(places.clone(), &attempt.clone(), undo(task, attempt)))
+            }));
+        }
         let spawning = move |task, attempt: Attempt| {
-            let (handler, places) = (Owners::unchanged(|| handler.clone()), places.clone());
-            let (hold, rejections) = (attempt.0.hold.clone(), attempt.0.rejections.clone());
-            let presence = Arc::<SpawnedHandler>::default();
-            attempt.0.spawned.get_or_init(|| Arc::downgrade(&presence));
-            spawned(hold, rejections, async move {
-                let _presence = presence;
-                let _place = places.acquire().await;
-                handler(task, attempt).await
-            })
+            let handler = Owners::unchanged(|| handler.clone());
+            spawn_in(places.clone(), &attempt.clone(), async move { handler(task, attempt).await })
         };
         self.run_until(stop, spawning).await
     }
@@ -101,7 +100,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
     pub async fn run_spawned<H, F>(self, handler: H) -> Result<Infallible, QueueError>
     where
         H: FnOnce(T, Attempt) -> F + Clone + Send + Sync + 'static,
-        F: Future<Output = Result<(), Failure>> + Send + 'static,
+        F: Future<Output = Result<R, Failure>> + Send + 'static,
     {
         self.run_spawned_until(pending::<Infallible>(), handler).await?;
         unreachable!("a worker without a stop signal should only exit with an error")
@@ -127,16 +126,31 @@ impl Drop for SpawnedHandler {
     }
 }
 
+/// Spawns a handler, which starts once it has one of the worker's `places`.
+fn spawn_in<R: Send + 'static, F: Future<Output = Result<R, Failure>> + Send + 'static>(
+    places: Arc<Semaphore>,
+    attempt: &Attempt,
+    handler: F,
+) -> impl Future<Output = Result<R, Failure>> + Send + use<R, F> {
+    let presence = Arc::<SpawnedHandler>::default();
+    attempt.0.spawned.get_or_init(|| Arc::downgrade(&presence));
+    spawned(attempt.0.hold.clone(), attempt.0.rejections.clone(), async move {
+        let _presence = presence;
+        let _place = places.acquire().await;
+        handler.await
+    })
+}
+
 /// Runs a handler in a new tokio task for as long as this client holds the queue's task. Dropping this future
 /// aborts the tokio task.
 ///
 /// The tokio task gets only a weak reference to the hold, so a handler that blocks forever can't delay a
 /// shutdown or a session recovery.
-async fn spawned(
+async fn spawned<R: Send + 'static>(
     hold: WeakHold,
     rejections: Arc<Rejections>,
-    handler: impl Future<Output = Result<(), Failure>> + Send + 'static,
-) -> Result<(), Failure> {
+    handler: impl Future<Output = Result<R, Failure>> + Send + 'static,
+) -> Result<R, Failure> {
     // Box the handler's future. Otherwise, each future that wraps it would reserve space for its own copy.
     let handler = rejections.watch(Box::pin(handler));
     let guarded = async move { hold.run(handler).await };

@@ -18,6 +18,7 @@ use super::attempt::Attempt;
 use super::claim::{Claimant, TaskClaim};
 use super::failure::Failure;
 use super::measuring::Ending;
+use super::undoing::encode_result;
 use crate::queue::error::QueueError;
 use crate::queue::handle::tasks::DistributedTaskQueue;
 use crate::queue::handle::within::TakenWithin;
@@ -135,7 +136,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         wait: Wait,
     ) -> impl Future<Output = Result<TakenTask<T>, Denied>> + Send + use<T> {
         let tasks = self.clone();
-        let claimant = Claimant { location, phase: None };
+        let claimant = Claimant { location, phase: None, undoes: false };
         async move {
             tasks
                 .requests()
@@ -222,7 +223,20 @@ impl<T> TakenTask<T> {
     /// dead if it has no attempts left. If `is_unknown()` is true, the task may or may not have been
     /// completed.
     pub fn done(self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
-        self.claim.take().report(Ok(()))
+        self.claim.take().report(Ok(None))
+    }
+
+    /// Like [`done`](Self::done), but also reports the task's [result](DistributedTaskQueue::result). If the
+    /// result [can't be stored](crate::queue::Dropped), the task is completed without it, provided that you
+    /// await the future.
+    ///
+    /// # Errors
+    /// This method fails in the same cases as [`TakenTask::done`].
+    pub fn done_with<R: Serialize + ?Sized>(
+        self,
+        result: &R,
+    ) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T, R> {
+        self.claim.take().report(Ok(Some(encode_result(result))))
     }
 
     /// Reports that the attempt failed. Returns `false` if this client had already lost the task.

@@ -37,7 +37,7 @@ impl Draft {
     }
 
     fn extras(&self) -> Extras {
-        Extras { group: self.group.map(String::from), headers: Vec::new(), is_rerun: self.is_rerun }
+        Extras { group: self.group.map(String::from), is_rerun: self.is_rerun, ..Extras::default() }
     }
 }
 

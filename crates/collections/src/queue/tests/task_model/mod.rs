@@ -1,5 +1,5 @@
-//! Compares all queue operations with a naive model, which keeps the tasks in a list and searches it at every
-//! step.
+//! Compares the queue operations with a naive model, which keeps the tasks in a list and searches it at every
+//! step. `step_model` has the operations that this one leaves out.
 
 mod adding;
 mod crashing;
@@ -18,7 +18,7 @@ use bytes::Bytes;
 use test_histories::{Client, PATH, Step};
 
 use self::crashing::Endings;
-use super::loopback;
+use super::{loopback, operations};
 use crate::queue::op::*;
 use crate::queue::{DistributedTaskQueue, Failure, Queue, QueueError, QueueSettings, TakenTask, TaskOptions};
 use crate::register;
@@ -361,7 +361,7 @@ fn a_task_queue_does_what_its_model_does() {
         ("Crash", 4),
     ];
     // These histories have a rate limit, the smallest capacity, large values, and a single attempt.
-    test_histories::check_costly(&[0, 1, 3, 14], QueueOperations::LIST, &weights, |limits, steps| {
+    test_histories::check_costly(&[0, 1, 3, 14], operations(false), &weights, |limits, steps| {
         // The audit of a large state takes too long.
         let is_large = limits.one_in(4);
         let loopback = if is_large { Loopback::new(register(Registry::new())) } else { loopback() };

@@ -22,6 +22,7 @@ mod queue;
 mod rate_limiter;
 mod revocation;
 mod shards;
+mod task_steps;
 mod tasks;
 mod topic;
 mod transactions;

@@ -72,6 +72,9 @@ impl User {
         if self.random.chance(0.1) {
             return self.import().await;
         }
+        if self.random.chance(0.1) {
+            return self.use_steps().await;
+        }
         match self.random.below(8) {
             0 | 1 => self.submit_batch(tasks).await?,
             2 => self.submit_twice(tasks, restores).await?,

@@ -1,0 +1,109 @@
+//! Converts the steps, progress and results of tasks between lines and records.
+
+use atomix::queue::op::{AttemptEnd, JournalRecord, Kept, KeptRecord, KeySeed, StepState, UndoRecord};
+use atomix::resource::Index;
+use atomix::resource::encoding::Any;
+use serde::{Deserialize, Deserializer};
+
+use super::data::Form;
+use super::line::{self, TaskError};
+
+/// Reads a field whose presence matters even if its value is `null`.
+pub(super) fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Any>, D::Error> {
+    Any::deserialize(deserializer).map(Some)
+}
+
+fn error_line(AttemptEnd { attempt, reason, text }: AttemptEnd) -> TaskError {
+    TaskError { attempt, reason, text, age_ms: 0 }
+}
+
+fn error_of(TaskError { attempt, reason, text, .. }: TaskError) -> AttemptEnd {
+    AttemptEnd { attempt, reason, text }
+}
+
+/// Adds a task's journal to its line.
+pub(super) fn with_journal(task: line::Task, journal: JournalRecord) -> line::Task {
+    let JournalRecord { keep_ms, progress, seed, steps, undo } = journal;
+    let step = |(name, state)| match state {
+        StepState::Begun => line::Step { name, output: None, sleep_ms: None },
+        StepState::Stored(output) => {
+            line::Step { name, output: Some(Form::Value.written(&output)), sleep_ms: None }
+        }
+        StepState::Sleep(ms) => line::Step { name, output: None, sleep_ms: Some(ms) },
+    };
+    let undo = undo.map(|UndoRecord { is_removed, has_started, is_done, attempts, error }| line::Undo {
+        canceled: is_removed,
+        started: has_started,
+        done: is_done,
+        attempts,
+        error: error.map(error_line),
+    });
+    line::Task {
+        keep_result_ms: keep_ms,
+        progress: progress.map(|progress| Form::Value.written(&progress)),
+        key_seed: (!steps.is_empty()).then(|| format!("{:032x}", u128::from_be_bytes(seed.0))),
+        steps: steps.into_iter().map(step).collect(),
+        undo,
+        ..task
+    }
+}
+
+/// Takes the journal out of a task's line. Returns `None` if the task has none.
+pub(super) fn take_journal(task: &mut line::Task) -> Result<Option<JournalRecord>, String> {
+    let seed = match task.key_seed.take().map(|text| u128::from_str_radix(&text, 16)) {
+        Some(Ok(seed)) => KeySeed(seed.to_be_bytes()),
+        None if task.steps.is_empty() => KeySeed::default(),
+        _ => return Err("a task with `steps` needs a `key_seed` of 32 hexadecimal digits".into()),
+    };
+    if task.undo.is_some() && !task.dead {
+        return Err("only a dead task can have `undo`".into());
+    }
+    let step = |line::Step { name, output, sleep_ms }| match (output, sleep_ms) {
+        (None, None) => Ok((name, StepState::Begun)),
+        (Some(output), None) => Ok((name, StepState::Stored(Form::Value.read(output)?))),
+        (None, Some(ms)) => Ok((name, StepState::Sleep(ms))),
+        (Some(_), Some(_)) => Err("a step can't have both `output` and `sleep_ms`".to_owned()),
+    };
+    let journal = JournalRecord {
+        keep_ms: task.keep_result_ms,
+        progress: task.progress.take().map(|progress| Form::Value.read(progress)).transpose()?,
+        seed,
+        steps: task.steps.drain(..).map(step).collect::<Result<_, _>>()?,
+        undo: task.undo.take().map(|line::Undo { canceled, started, done, attempts, error }| UndoRecord {
+            is_removed: canceled,
+            has_started: started,
+            is_done: done,
+            attempts,
+            error: error.map(error_of),
+        }),
+    };
+    journal.check().map_err(|refusal| refusal.to_string())?;
+    Ok((journal != JournalRecord::default()).then_some(journal))
+}
+
+pub(super) fn result_line(path: String, KeptRecord { id, ttl_ms, kept }: KeptRecord) -> line::TaskResult {
+    let (value, dropped) = match kept.result {
+        Some(Ok(value)) => (Some(Form::Value.written(&value)), None),
+        Some(Err(dropped)) => (None, Some(dropped)),
+        None => (None, None),
+    };
+    line::TaskResult {
+        path,
+        id: id.0,
+        ttl_ms,
+        value,
+        dropped,
+        attempts: kept.attempts,
+        error: kept.error.map(error_line),
+    }
+}
+
+pub(super) fn result_of(line: line::TaskResult) -> Result<KeptRecord, String> {
+    let result = match (line.value, line.dropped) {
+        (Some(_), Some(_)) => return Err("a result can't have both `value` and `dropped`".into()),
+        (Some(value), None) => Some(Ok(Form::Value.read(value)?)),
+        (None, dropped) => dropped.map(Err),
+    };
+    let kept = Kept { result, attempts: line.attempts, error: line.error.map(error_of) };
+    Ok(KeptRecord { id: Index(line.id), ttl_ms: line.ttl_ms, kept })
+}
