@@ -7,7 +7,7 @@ use atomix::queue::StepRefusal;
 use atomix::resource::shortage::FullQueue;
 use atomix::resource::text::brief;
 use atomix::transaction::TransactionError;
-use atomix::{Denial, Effect, Error, HasEffect, NotDone, QueueError, ResourceError};
+use atomix::{Denial, Effect, Error, HasEffect, NotDone, ResourceError};
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -130,25 +130,19 @@ pub(crate) enum Reason {
 impl Reason {
     /// Returns the reason that a library error reports through its sources, if any.
     pub(crate) fn of(error: &(dyn std::error::Error + 'static)) -> Option<Self> {
-        if step_refusal(error).is_some_and(|refusal| refusal.is_permanent()) {
-            return Some(Reason::Permanent);
-        }
-        sources(error).any(|source| source.is::<FullQueue>()).then_some(Reason::QueueFull)
+        let mut sources = std::iter::successors(Some(error), |error| (*error).source());
+        sources.any(|source| source.is::<FullQueue>()).then_some(Reason::QueueFull)
     }
 }
 
-type Source<'a> = &'a (dyn std::error::Error + 'static);
-
-fn sources(error: Source<'_>) -> impl Iterator<Item = Source<'_>> {
-    std::iter::successors(Some(error), |error| (*error).source())
-}
-
-/// Returns why a queue rejected a step, if that caused a library error.
-pub(crate) fn step_refusal(error: Source<'_>) -> Option<StepRefusal> {
-    sources(error).find_map(|source| match source.downcast_ref() {
-        Some(QueueError::Step(refusal)) => Some(*refusal),
-        _ => source.downcast_ref().copied(),
-    })
+/// Converts the reason why a queue rejected a step or a task's progress.
+pub(crate) fn step_problem(refusal: StepRefusal) -> Problem {
+    let code = match refusal {
+        StepRefusal::Lost => Code::Lost,
+        StepRefusal::ProgressTooLarge => Code::TooLarge,
+        _ => Code::Refused,
+    };
+    Problem::new(code, refusal).because(refusal.is_permanent().then_some(Reason::Permanent))
 }
 
 /// An error.

@@ -21,7 +21,7 @@ use utoipa_axum::routes;
 use super::TaskQueue;
 use crate::callers::Caller;
 use crate::gateway::Routes;
-use crate::problem::{Code, Problem, Reason, Result};
+use crate::problem::{Code, Problem, Reason, Result, step_problem};
 use crate::request::idempotency::optional_key;
 use crate::request::json::{Data, Json};
 use crate::request::{At, Params};
@@ -187,13 +187,12 @@ fn decoded(output: &Bytes) -> Result<Data> {
 }
 
 fn lost() -> Problem {
-    problem_of(QueueError::Step(StepRefusal::Lost))
+    step_problem(StepRefusal::Lost)
 }
 
 fn problem_of(error: QueueError) -> Problem {
     match error {
-        QueueError::Step(StepRefusal::Lost) => Problem::new(Code::Lost, error),
-        QueueError::Step(StepRefusal::ProgressTooLarge) => Problem::new(Code::TooLarge, error),
+        QueueError::Step(refusal) => step_problem(refusal),
         error => error.into(),
     }
 }

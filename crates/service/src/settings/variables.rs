@@ -30,7 +30,7 @@ const CLIENT_VARIABLES: [&str; 9] = [
 ];
 /// The variables that `atomix` commands set for their child processes, plus `URL` for HTTP callers. We don't
 /// warn about these, because a child process that inherits them may itself start a server or a client.
-const OTHERS: [&str; 21] = [
+const OTHERS: [&str; 23] = [
     "ELECTION_PATH",
     "EPOCH",
     "GROUP_PATH",

@@ -40,7 +40,7 @@ impl Report {
             |file: &File| file.metadata().is_ok_and(|it| it.uid() == rustix::process::geteuid().as_raw());
         let mut bytes = Vec::new();
         File::open(path).ok().filter(is_own)?.read_to_end(&mut bytes).ok()?;
-        decode_value(&bytes.into()).ok()
+        decode_value(&bytes).ok()
     }
 
     /// Fails if this process's attempt has already reported that it must stop.

@@ -5,7 +5,7 @@ mod schema;
 use atomix::queue::StepRefusal;
 use atomix::resource::encoding::Any;
 use atomix::resource::idempotency::{Finding, KeyedRequest};
-use atomix::{Transaction, TransactionError};
+use atomix::{QueueError, Transaction, TransactionError};
 use axum::Extension;
 use axum::http::HeaderValue;
 use axum::response::{IntoResponse, Response};
@@ -21,7 +21,7 @@ use self::schema::TransactionBody;
 use crate::callers::{Caller, Client};
 use crate::fences::{FenceHeader, Fences, not_held};
 use crate::gateway::Routes;
-use crate::problem::{Code, Problem, Reason, Result, step_refusal};
+use crate::problem::{Code, Problem, Reason, Result, step_problem};
 use crate::request::NoParams;
 use crate::request::idempotency::{Writes, is_replay};
 use crate::request::json::{Data, Json};
@@ -175,10 +175,14 @@ impl<'a> Run<'a> {
                     error => error.into(),
                 });
             };
+            match error.reason().and_then(|reason| reason.downcast_ref()) {
+                Some(QueueError::Step(StepRefusal::Lost)) => return Ok(Outcome::Unmet(place)),
+                Some(QueueError::Step(refusal)) => return Err(blame(place, step_problem(*refusal))),
+                _ => {}
+            }
             let problem = match error {
                 TransactionError::Unmet(_) => return Ok(Outcome::Unmet(place)),
                 TransactionError::Refused(..) if place.completes_task() => return Ok(Outcome::Unmet(place)),
-                _ if step_refusal(&error) == Some(StepRefusal::Lost) => return Ok(Outcome::Unmet(place)),
                 TransactionError::Conflict(_) if Instant::now() < give_up => continue,
                 TransactionError::Conflict(_) => Problem::new(
                     Code::Contended,

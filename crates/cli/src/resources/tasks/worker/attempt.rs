@@ -146,7 +146,7 @@ impl<'a> Attempts<'a> {
             Some(Report::Sleep(ms)) => {
                 (queue::Failure::postpone(Duration::from_millis(ms), "sleeping"), None)
             }
-            Some(Report::Dead(error)) => (queue::Failure::permanent(&error), Some(error)),
+            Some(Report::Dead(error)) => (queue::Failure::permanent(error.clone()), Some(error)),
             _ => return Ok(self.conclude(task, status, &last_words, &shutdown).await),
         };
         self.report(task.fail(failure), &shutdown).await;
