@@ -20,7 +20,7 @@ const ELEMENTS: &str = r#"{"then":[{"op":"set add","path":"/sets","value":7,"ttl
     {"op":"multimap put","path":"/multimaps","key":7,"value":7}]}"#;
 
 /// Gives each resource a state, and each stream an event with a 7. A path is the noun of its routes.
-const WRITES: [(&str, &str); 18] = [
+const WRITES: [(&str, &str); 17] = [
     ("PUT /v1/maps/entry/maps?key=k&ttl_ms=18446744073709551615", "7"),
     ("PUT /v1/values/value/values?ttl_ms=18446744073709551615", "7"),
     ("POST /v1/transactions", ELEMENTS),
@@ -28,7 +28,6 @@ const WRITES: [(&str, &str); 18] = [
     ("POST /v1/numbers/add/numbers", "7"),
     ("POST /v1/topics/messages/topics", "7"),
     ("POST /v1/queues/push/queues", "7"),
-    ("POST /v1/tasks/submit/tasks?key=k&delay_ms=18446744073709551615", "7"),
     ("POST /v1/tasks/submit/tasks", "7"),
     ("POST /v1/tasks/take/tasks?wait_ms=30000", ""),
     ("PUT /v1/locks/holder/locks?wait_ms=30000", ""),
@@ -113,7 +112,9 @@ fn reads(description: &Value) -> Vec<String> {
             "/v1/sets/value" | "/v1/sets/ttl" => "?value=7",
             "/v1/multimaps/entry" | "/v1/multimaps/ttl" => "?key=7&value=7",
             "/v1/rate-limiters/peek" => "?key=k&limit=9007199254740991&period_ms=1",
-            "/v1/tasks/outcome" => "?id={task}",
+            "/v1/tasks/outcome" | "/v1/tasks/status" | "/v1/tasks/history" | "/v1/tasks/events" => {
+                "?id={task}"
+            }
             "/v1/tasks/list" => "?state=waiting",
             "/v1/cluster/session" => "?id={session}",
             _ => "",
@@ -131,6 +132,10 @@ async fn each_read_and_stream_of_a_restored_cluster_is_exact() {
     shell.out("shards set /shards --shards 4").await;
     let session = open_session(address, r#"{"ttl_ms":600000}"#).await;
     let reads = reads(&checked(address, "GET /v1/openapi.json", "", "").await);
+    let submission = "POST /v1/tasks/submit/tasks?key=k&keep_outcome=true&delay_ms=18446744073709551615";
+    let kept = checked(address, submission, "", "7").await;
+    let task = kept["id"].as_str().expect("a large ID is a string");
+    let reads = Vec::from_iter(reads.iter().map(|request| request.replace("{task}", task)));
     let mut streams = Vec::new();
     for request in reads.iter().filter(|request| request.contains("/events/")) {
         let mut lines = BufReader::new(send(address, request, "", "").await).lines();
@@ -146,17 +151,15 @@ async fn each_read_and_stream_of_a_restored_cluster_is_exact() {
             let line = timeout(WAIT, lines.next_line()).await.expect(request).expect("read").expect("a line");
             let Some(data) = line.strip_prefix("data: ") else { continue };
             assert_exact(request, &serde_json::from_str::<Value>(data).expect("JSON"));
-            if data.contains('7') {
+            if data.contains('7') || data.contains(task) {
                 break;
             }
         }
     }
     let lock = checked(address, "GET /v1/locks/holder/locks", "", "").await;
     let holder = lock["holders"][0]["session"].to_string();
-    let kept = checked(address, "POST /v1/tasks/submit/tasks?key=k&keep_outcome=true", "", "7").await;
-    let task = kept["id"].as_str().expect("a large ID is a string");
     for request in reads.iter().filter(|request| !request.contains("/events/")) {
-        let request = request.replace("{session}", &holder).replace("{task}", task);
+        let request = request.replace("{session}", &holder);
         checked(address, &request, &format!("atomix-session: {session}\r\n"), "").await;
     }
     // These show the token of the task in hand.

@@ -81,6 +81,7 @@ fn arguments(name: &str, usage: &str) -> String {
     let value = |word: &str| match word.trim_matches(['<', '>', '.']) {
         "PATH" | "PREFIX" => format!("/{}", name.split(' ').next().unwrap_or_default()),
         "COMMAND" => "true".into(),
+        "DURATION" => "1h".into(),
         "RIGHTS" => "read".into(),
         "NUMBER/PERIOD" => "10/s".into(),
         "FILE" if name == "import" => "export.jsonl".into(),
@@ -115,10 +116,17 @@ fn arguments(name: &str, usage: &str) -> String {
     words.join(" ")
 }
 
+/// Sets the variables without which commands such as `tasks step` don't contact the cluster.
+fn enter_attempt(shell: &mut Shell) {
+    shell.export("ATOMIX_TASK_TOKEN", "1");
+    shell.export("ATOMIX_TASK_REPORT", "report");
+}
+
 #[tokio::test]
 async fn each_command_reports_an_unreachable_cluster_and_unreadable_credentials() {
     let address = free_addresses(1).expect("a port").remove(0);
-    let shell = Shell::new();
+    let mut shell = Shell::new();
+    enter_attempt(&mut shell);
     shell.write("export.jsonl", EXPORT);
     overlap(2, commands_with("--cluster").await, async |command| {
         let with = async |options: &str| {
@@ -161,7 +169,8 @@ async fn run_briefly(shell: &Shell, command: &Command, options: &str) -> Output 
 
 #[tokio::test]
 async fn each_command_uses_its_token_and_prints_only_json_if_asked() {
-    let (cluster, shell) = restored(&[]).await;
+    let (cluster, mut shell) = restored(&[]).await;
+    enter_attempt(&mut shell);
     shell.out("tasks submit /tasks later --delay 1h").await;
     shell.write("export.jsonl", EXPORT);
     shell.write("token", shell.out("permit token add operator").await);
@@ -186,9 +195,10 @@ async fn each_command_uses_its_token_and_prints_only_json_if_asked() {
         let name = &command.name;
         // On a busy machine, the doctor may warn about a slow disk.
         let has_warning = name == "doctor" && ended.code == Some(8) && ended.out.contains("the disk is slow");
+        let has_no_task = ended.code == Some(5) && ended.err.contains("this attempt doesn't hold a task");
         assert!(
             !ended.err.contains(refusal)
-                && (has_warning || matches!(ended.code, Some(0 | 1 | 130 | 143) | None)),
+                && (has_warning || has_no_task || matches!(ended.code, Some(0 | 1 | 130 | 143) | None)),
             "{name}: {ended:?}"
         );
         // A watch prints columns, of which only keys and values are JSON.

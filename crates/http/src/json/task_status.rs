@@ -55,7 +55,7 @@ pub struct StatusFacts {
     result: Option<Data>,
     /// Why a task that is done has no `result`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(inline, nullable = false)]
+    #[schema(nullable = false)]
     no_result: Option<MissingResult>,
     #[schema(required)]
     undo: Option<TaskUndo>,

@@ -22,7 +22,7 @@ class Scope:
 
 @asynccontextmanager
 async def open_scope(runner: str, **greeting: object) -> AsyncIterator[Scope]:
-    reader, writer = await asyncio.open_connection(*runner.split(":"))
+    reader, writer = await asyncio.open_connection(*runner.split(":"), limit=1 << 20)
     with closing(writer):
         scope = Scope(reader, writer)
         scope.send(greeting)
