@@ -92,7 +92,27 @@ pub fn send(
 ) -> impl Future<Output = Result<(Index, Answer), ResourceError>> + Send + use<> {
     // This session also carries the caller's other requests, which could fill it up. Commands that renew or
     // release something therefore use the session's reserved capacity.
-    let completion = if command.keeps_or_frees() {
+    submit(session, command, command.keeps_or_frees())
+}
+
+/// Like [`send`], for a command that ends a grant but also stores data. This fails at a full quota, whereas
+/// `send` would keep resending the command, and hold up the session's renewals.
+///
+/// # Errors
+#[doc = crate::errors_doc!(effect)]
+pub fn send_storing(
+    session: &dyn Session,
+    command: &Command,
+) -> impl Future<Output = Result<(Index, Answer), ResourceError>> + Send + use<> {
+    submit(session, command, false)
+}
+
+fn submit(
+    session: &dyn Session,
+    command: &Command,
+    is_reserved: bool,
+) -> impl Future<Output = Result<(Index, Answer), ResourceError>> + Send + use<> {
+    let completion = if is_reserved {
         session.submit_reserved(command.encode(), &mut |_| ())
     } else {
         session.submit(command.encode(), &mut |_| ())

@@ -200,6 +200,12 @@ pub struct Call {
 }
 
 impl Call {
+    /// Returns whether this is a call of the operation `O`.
+    #[must_use]
+    pub fn is<O: Operation>(&self) -> bool {
+        self.number == O::NUMBER
+    }
+
     /// Encodes `command` together with its operation number.
     #[must_use]
     pub fn of<O: Operation>(command: &O) -> Self {

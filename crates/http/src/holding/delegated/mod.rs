@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix::queue::Queue;
-use atomix::queue::op::{Done, Extend};
+use atomix::queue::op::{Complete, Done, Extend};
 use atomix::resource::LocalTime;
 use atomix::resource::delegation::{
     self, Action, Answer, Call, Command, Name, Origin, Promise, REQUEST, Shortage, Terms, reply_of,
@@ -257,8 +257,13 @@ impl Contact<'_> {
     /// another client.
     async fn send(&self, path: &str, action: Action) -> Result<Reply> {
         let sent = self.session.now();
-        let reply =
-            delegation::send(&*self.session, &Command::Act(self.session_request.id.key, action)).await;
+        let has_result = matches!(&action, Action::End { call: Some(call), .. } if call.is::<Complete>());
+        let command = Command::Act(self.session_request.id.key, action);
+        let reply = if has_result {
+            delegation::send_storing(&*self.session, &command).await
+        } else {
+            delegation::send(&*self.session, &command).await
+        };
         match reply.map_err(|error| self.client.explain(path, error.into()))? {
             (_, Answer::Ended) => Err(refusals::gone()),
             (_, Answer::Foreign) => Err(refusals::foreign()),
