@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use atomix::collections::legacy::map::{MapState, op::Put};
-use atomix::queue::op::{Extras, LocalTick, NewTask, Span};
+use atomix::queue::op::{Extras, LocalTick, NewTask, SetUndoHandler, Span};
 use atomix::queue::{Failure, Queue, TaskOptions, TaskState};
 use atomix::resource::encoding::{Any, encode_key, encode_value};
 use atomix::resource::{Handle, Sharing};
@@ -18,7 +18,7 @@ use super::{client, import};
 use crate::support::servers::served;
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
-const TYPES: [&str; 14] = [
+const TYPES: [&str; 15] = [
     "export",
     "map",
     "legacy-map",
@@ -28,6 +28,7 @@ const TYPES: [&str; 14] = [
     "long",
     "queue",
     "task",
+    "result",
     "schedule",
     "semaphore",
     "latch",
@@ -123,6 +124,29 @@ async fn fill_queues(atomix: &Atomix, folder: &str, random: &mut Random) -> impl
     in_hand
 }
 
+/// Leaves a result, a task that waits to be undone, and a sleeping task with steps and progress.
+async fn fill_steps(atomix: &Atomix, folder: &str, random: &mut Random) {
+    let (path, settings) = (format!("{folder}/steps"), QueueSettings::default().group_concurrency(3));
+    let tasks = atomix.task_queue::<u8>(&path, settings.keep_results(DAY)).await.expect("a queue");
+    let session = atomix.session().await.expect("a session");
+    let queue = Handle::<Queue>::open(&session, &path, &None, Sharing::Shared).await.expect("a queue");
+    queue.command(&SetUndoHandler { is_on: true }).await.expect("a reply");
+    tasks
+        .submit_all_with([0, 1, 2].map(|task| (task, TaskOptions::new().keep_result(DAY))))
+        .await
+        .expect("room");
+    tasks.take().await.expect("a task").done_with(&data(random, 2, false)).await.expect("a reply");
+    tasks.take().await.expect("a task").fail(Failure::permanent("never")).await.expect("a reply");
+    let task = tasks.take().await.expect("a task");
+    let (attempt, output) = (task.attempt(), data(random, 2, false));
+    attempt.progress(&data(random, 1, false)).await.expect("a reply");
+    attempt.step("any", async |_| Ok(output)).await.expect("a step");
+    attempt.step("nothing", async |_| Ok(())).await.expect("a step");
+    attempt.step::<(), _>("unfinished", async |_| Err("down".into())).await.expect_err("a failure");
+    let asleep = attempt.sleep("rest", DAY).await.expect_err("a postponement");
+    task.fail(asleep).await.expect("a reply");
+}
+
 async fn fill_singles(atomix: &Atomix, folder: &str, random: &mut Random) {
     let path = |name| format!("{folder}/{name}");
     let value = atomix.value::<Any>(&path("value")).await.expect("a value");
@@ -145,12 +169,14 @@ fn content(export: &str) -> Vec<String> {
         let Some(fields) = json.as_object_mut() else { return };
         fields.remove("age_ms");
         fields.remove("origin");
-        for name in ["ttl_ms", "delay_ms"] {
+        for name in ["ttl_ms", "delay_ms", "sleep_ms"] {
             if let Some(time) = fields.get_mut(name) {
                 *time = (time.as_u64() > Some(DAY.as_millis() as u64 / 2)).into();
             }
         }
-        fields.get_mut("errors").and_then(Value::as_array_mut).into_iter().flatten().for_each(strip);
+        for name in ["errors", "steps"] {
+            fields.get_mut(name).and_then(Value::as_array_mut).into_iter().flatten().for_each(strip);
+        }
     }
     let line = |line| serde_json::from_str(line).map(|mut json| (strip(&mut json), json.to_string()).1);
     export.lines().skip(1).map(line).collect::<Result<_, _>>().expect("JSON")
@@ -165,12 +191,16 @@ async fn every_kind_keeps_its_content() {
         let entries = fill_tables(&writer, folder, random).await;
         let _in_hand = fill_queues(&writer, folder, random).await;
         fill_singles(&writer, folder, random).await;
+        fill_steps(&writer, folder, random).await;
 
         let export = first.out(&format!("export {folder}")).await;
         for name in TYPES {
             assert!(export.contains(&format!(r#"{{"type":"{name}""#)), "seed {seed}: no {name} in {export}");
         }
-        for field in ["dead", "rerun", "errors", "tick", "covered_local", "backoff_ms"] {
+        let of_steps = ["undo", "undo_handler", "progress", "output", "sleep_ms", "group_concurrency"];
+        for field in
+            ["dead", "rerun", "errors", "tick", "covered_local", "backoff_ms"].into_iter().chain(of_steps)
+        {
             assert!(export.contains(&format!(r#""{field}":"#)), "seed {seed}: no {field} in {export}");
         }
         first.out("backup backup").await;

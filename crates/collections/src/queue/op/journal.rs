@@ -59,7 +59,8 @@ pub enum Dropped {
     /// The result couldn't be encoded.
     #[error("the result couldn't be encoded")]
     Unencodable,
-    /// A quota or a disk was full, or the transaction that completed the task had no space left.
+    /// A quota or a disk was full, the cluster remained overloaded, or the transaction that completed the task
+    /// had no space left.
     #[error("there was no space for the result")]
     NoRoom,
 }
@@ -71,9 +72,9 @@ impl Dropped {
     #[must_use]
     pub fn of(error: &ResourceError) -> Option<Self> {
         match error {
-            ResourceError::NotDone(NotDone::OverQuota | NotDone::Full) => Some(Dropped::NoRoom),
             ResourceError::NotDone(NotDone::TooLarge) => Some(Dropped::TooLarge),
-            _ => None,
+            ResourceError::NotUnderstood { .. } | ResourceError::NotDone(NotDone::Forbidden) => None,
+            _ => Some(Dropped::NoRoom),
         }
     }
 

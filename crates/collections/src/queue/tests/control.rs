@@ -8,13 +8,14 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::task::Poll;
 use std::time::Duration;
 
+use atomix_resource::grant::Wait;
 use atomix_resource::management::delete;
 use atomix_resource::{ClusterTime, Index, Registry, ResourceError, SessionId, Stored, Transaction};
 use atomix_testkit::loopback::{Loopback, ready};
 
 use super::tasks::{MS, SECOND, defaults, numbers, only, rules_of_0_1_6, take};
 use super::{Numbers, loopback, poll};
-use crate::queue::op::{Abort, Aborted, PauseFor, RunNow, Selector, Stopping};
+use crate::queue::op::{Abort, Aborted, Claim, PauseFor, Reader, RunNow, Selector, Stopping};
 use crate::queue::*;
 use crate::{DistributedMap, MapError, register};
 
@@ -255,11 +256,11 @@ fn the_bytes_of_task_control_never_change() {
     assert_eq!(postcard::to_allocvec(&commands).unwrap(), [0, 5, 1, 1, b'k', 6, 7]);
     assert_eq!(postcard::to_allocvec(&Aborted { first: Index(8), last: Index(9) }).unwrap(), [8, 9]);
 
-    let loopback = Loopback::new(register(Registry::new()).as_of("std/queue", 56));
+    let loopback = loopback();
     let tasks = numbers(&loopback, defaults().attempts(2));
     ready(tasks.submit(&1)).unwrap();
-    let task = take(&tasks).unwrap();
-    ready(tasks.abort(task.attempt().id())).unwrap();
+    ready(tasks.handle().command(&Claim { wait: Wait::No, reader: Reader::ANY })).unwrap();
+    ready(tasks.abort(only(&tasks, TaskState::InHand).id)).unwrap();
     ready(tasks.pause_for(SECOND)).unwrap();
     tasks.note_stopping();
     ready(tasks.counts()).unwrap();

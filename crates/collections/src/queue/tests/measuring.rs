@@ -14,6 +14,13 @@ use crate::register;
 /// Gives a worker the only task of a queue, lets `end` act for the worker, and returns the numbers of completed
 /// tasks, failed attempts and dead tasks.
 fn counts(attempts: u32, end: impl FnOnce(&mut Server, &mut Caller, Sequence)) -> [u64; 3] {
+    let [completed, failed, dead, canceled] = all_counts(attempts, end);
+    assert_eq!(canceled, 0);
+    [completed, failed, dead]
+}
+
+/// Like `counts`, but also returns the number of canceled tasks.
+fn all_counts(attempts: u32, end: impl FnOnce(&mut Server, &mut Caller, Sequence)) -> [u64; 4] {
     let settings = defaults().attempts(attempts).patience(SECOND);
     let mut server = Server::new(register(Registry::new()));
     let mut worker = server.connect::<Queue>(&Some(settings), 10 * SECOND);
@@ -52,6 +59,20 @@ fn a_queue_counts_the_results_that_workers_report() {
         let found = counts(2, |server, worker, request| server.command(worker, &Leave { request, because }));
         assert_eq!(found, [0, 0, 0], "{because:?} uses no attempt");
     }
+}
+
+#[test]
+fn a_queue_counts_canceled_tasks_but_not_popped_ones() {
+    let found = all_counts(2, |server, worker, request| {
+        let task = NewTask { value: Bytes::new(), delay_ms: 0, priority: 0, key: None };
+        let keyed = NewTask { key: Some("k".into()), ..task.clone() };
+        server.command(worker, &Done { request });
+        server.command(worker, &Enqueue { tasks: vec![task.clone(), keyed, task.clone(), task] });
+        server.command(worker, &Pop {});
+        server.command(worker, &Cancel { task: Selector::Key("k".into()) });
+        server.command(worker, &Clear {});
+    });
+    assert_eq!(found, [1, 0, 0, 3]);
 }
 
 #[test]

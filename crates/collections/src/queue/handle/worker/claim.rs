@@ -28,6 +28,7 @@ use super::rejections::Rejections;
 use super::requesting::Request;
 use super::room::Waiting;
 use super::shortage::Shortage;
+use super::storing::store;
 use super::undoing::EncodedResult;
 use crate::queue::error::QueueError;
 use crate::queue::handle::tasks::DistributedTaskQueue;
@@ -260,20 +261,21 @@ impl TaskClaim {
     fn complete(mut self, result: EncodedResult) -> Report {
         self.measurement.end(Ending::Done);
         self.note_if_lost();
-        let (queue, request) = (self.attempt.0.queue.reserved(), self.attempt.0.request);
+        let request = self.attempt.0.request;
         if let Err(dropped) = &result {
             self.warn_of(*dropped);
         }
-        let call = queue.command(&Complete { request, result });
+        let call = store(&self.attempt.0.queue, Complete { request, result });
         Box::pin(async move {
-            let (_, has_counted) = match call.await {
-                Err(error) if error.is_not_done() => match Dropped::of(&error) {
-                    Some(dropped) => {
-                        self.warn_of(dropped);
-                        queue.command(&Complete { request, result: Err(dropped) }).await?
-                    }
-                    None => queue.command(&Done { request }).await?,
-                },
+            let has_counted = match call.await {
+                Err(error) if error.is_not_done() => {
+                    let queue = self.attempt.0.queue.reserved();
+                    let call = match Dropped::of(&error).inspect(|dropped| self.warn_of(*dropped)) {
+                        Some(dropped) => queue.command(&Complete { request, result: Err(dropped) }),
+                        None => queue.command(&Done { request }),
+                    };
+                    call.await?.1
+                }
                 reply => reply?,
             };
             self.hold.ended();

@@ -12,6 +12,7 @@ pub(super) mod room;
 mod shortage;
 mod spawned;
 mod steps;
+mod storing;
 mod taken;
 mod undoing;
 

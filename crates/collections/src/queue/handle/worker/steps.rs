@@ -13,6 +13,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::storing::store;
 use super::{Attempt, Failure};
 use crate::queue::error::QueueError;
 use crate::queue::handle::within::finish_step;
@@ -219,7 +220,7 @@ impl Attempt {
     async fn begin(&self, name: &str, sleep_ms: Option<u64>) -> Result<Begun, Failure> {
         let call = self.0.steps.fetch_add(1, Relaxed);
         let begin = BeginStep { token: self.0.ticket.token, name: name.into(), call, sleep_ms };
-        let begun = async { Ok(self.0.queue.reserved().command(&begin).await?.1?) };
+        let begun = async { Ok(store(&self.0.queue, begin).await??) };
         begun.await.map_err(|error: QueueError| failure_of(name, &error))
     }
 
@@ -233,9 +234,8 @@ impl Attempt {
             Failure::permanent(format!("the output of step {name:?} can't be encoded: {reason}"))
         })?;
         let finished = async {
-            let finish = FinishStep::new(self.0.ticket.token, name, output, false)?;
-            let reply = self.0.queue.reserved().command(&finish).await?;
-            Ok(reply.1?.unwrap_or(finish.output))
+            let finish = FinishStep::new(self.0.ticket.token, name, output.clone(), false)?;
+            Ok(store(&self.0.queue, finish).await??.unwrap_or(output))
         };
         finished.await.map_err(|error: QueueError| failure_of(name, &error))
     }

@@ -63,7 +63,7 @@ impl User {
         queue.command(&ImportOnceWith { records: Vec::new() }).await?.1?;
         queue.command(&ImportResults { results: Vec::new() }).await?;
         queue.command(&SetUndoHandler { is_on: false }).await?;
-        management::delete(&self.session, &path, true).await?;
+        management::delete(&self.session, &path, false).await?;
         Ok(())
     }
 }
