@@ -12,7 +12,7 @@ from .test_steps import TOO_LARGE
 def test_a_follower_sees_the_progress_and_the_outcome(launch: Launch, observer: Observer) -> None:
     task = str(observer.tasks.submit("a", keep_result=60).id)
     driver = launch()
-    follower = driver.start("follow", id=task)
+    follower = driver.start("follow_task", id=task)
     assert follower.result() == ["pending", None]
     waiter = driver.start("result", id=task)
     driver.start("work", concurrency=1)

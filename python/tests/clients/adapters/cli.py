@@ -81,7 +81,7 @@ class Adapter:
                 self.run("shards", "run", f"{self.path}/shards", *options, *self.job("shard"))
             case "await_loss" | "await_stop":
                 signal.pause()
-            case "step" | "sleep" | "progress" | "result" | "follow":
+            case "step" | "sleep" | "progress" | "result" | "follow_task":
                 return self.call_task(command, scope)
             case "watch" | "subscribe" as stream:
                 getattr(self, stream)(scope)

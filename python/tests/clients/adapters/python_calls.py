@@ -117,7 +117,7 @@ class Adapter:
                 await guard.progress(command["value"])
             case "result":
                 return await self.tasks.result(int(command["id"]))
-            case "follow":
+            case "follow_task":
                 async for status in self.tasks.follow(int(command["id"])):
                     scope.send({"ok": [status.outcome or "pending", status.progress]})
             case "join":

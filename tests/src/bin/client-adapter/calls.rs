@@ -69,7 +69,7 @@ impl Adapter {
                         guards.attempt().sleep(&name, Duration::from_secs(seconds)).await?;
                         Ok(Value::Null)
                     }
-                    Command::Follow { id } => self.follow(&id, &mut scope).await,
+                    Command::FollowTask { id } => self.follow_task(&id, &mut scope).await,
                     Command::AwaitStop => {
                         guards.shard.as_ref().expect("a shard's handler").stopping().await;
                         return Ok(None);

@@ -64,7 +64,7 @@ pub(crate) enum Command {
     Result {
         id: String,
     },
-    Follow {
+    FollowTask {
         id: String,
     },
     Join {

@@ -43,7 +43,7 @@ impl Adapter {
         Ok(json!(self.tasks.result::<Option<String>>(index(id)).await?))
     }
 
-    pub(crate) async fn follow(&self, id: &str, scope: &mut Scope) -> Result<Value, Error> {
+    pub(crate) async fn follow_task(&self, id: &str, scope: &mut Scope) -> Result<Value, Error> {
         let mut follower = self.tasks.follow(index(id));
         while let Some(status) = follower.next().await? {
             scope.reply(Ok(json!([name_of(status.outcome), status.progress::<String>()?]))).await;
