@@ -18,7 +18,7 @@
 
 pub use crate::client::delegation::{
     Wakes, await_delivery, can_contend, check_completions, check_listening, check_shards, is_available,
-    open_error, reply_of, send,
+    open_error, reply_of, send, send_storing,
 };
 pub use crate::state::delegation::{Commands, Held, Holdable, Standing};
 pub use crate::wire::delegation::{

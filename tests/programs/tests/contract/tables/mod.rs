@@ -35,6 +35,7 @@ pub(crate) fn all() -> Vec<Table> {
         queues::task_queue(),
         queues::idle_task_queue(),
         tasks::tasks(),
+        tasks::task_results(),
         variables::value(),
         variables::long(),
         variables::ids(),

@@ -15,8 +15,8 @@ type Tasks = DistributedTaskQueue<Item>;
 const KEY: &str = "old";
 
 /// A task queue with one task.
-pub(super) fn tasks() -> Table {
-    let table = TableOf::new(async |x| x.atomix.get::<Tasks>(&x.path).await)
+fn table() -> TableOf<Tasks> {
+    TableOf::new(async |x| x.atomix.get::<Tasks>(&x.path).await)
         .reset(async |tasks, x| {
             tasks.configure(QueueSettings::default().attempts(1_000)).await?;
             x.atomix.queue::<Item>(&x.path).await?.clear().await?;
@@ -27,7 +27,12 @@ pub(super) fn tasks() -> Table {
         .contents(async |tasks, _| {
             Ok(tasks.inspect().await.map(|tasks| (tasks.ready, tasks.settings.get_attempts()))?)
         })
-        .claims(async |tasks, _| Ok(tasks.inspect().await?.in_hand));
+        .claims(async |tasks, _| Ok(tasks.inspect().await?.in_hand))
+}
+
+/// The rows for submitting, running and managing tasks.
+pub(super) fn tasks() -> Table {
+    let table = table();
     rows!(table, |tasks, x| {
         DistributedTaskQueue {
             writes submit_with: tasks.submit_with(&x.value(), TaskOptions::new().delay(x.time()).priority(1)).await?;
@@ -39,14 +44,6 @@ pub(super) fn tasks() -> Table {
             writes cancel_by_key: tasks.cancel_by_key(KEY).await?;
             writes abort: tasks.abort(old(tasks).await?).await?;
             writes abort_by_key: tasks.abort_by_key(KEY).await?;
-            calls cancel_group: tasks.cancel_group("g").await?;
-            calls groups: tasks.groups(None).await?;
-            calls status: tasks.status(old(tasks).await?).await?;
-            calls history: tasks.history(old(tasks).await?).await?;
-            calls result: tasks.result::<Item>(completed(tasks, x).await?).await?;
-            calls skip_undo: tasks.skip_undo(old(tasks).await?).await?;
-            calls has_undo_handler: tasks.has_undo_handler().await?;
-            calls remove_undo_handler: tasks.remove_undo_handler().await?;
             calls run_now: tasks.run_now(old(tasks).await?).await?;
             calls run_now_by_key: tasks.run_now_by_key(KEY).await?;
             calls pause_for: tasks.pause_for(x.time()).await?;
@@ -74,7 +71,6 @@ pub(super) fn tasks() -> Table {
         }
         TakenTask {
             calls done: submitted_and_taken(tasks, x).await?.done().await?;
-            calls done_with: submitted_and_taken(tasks, x).await?.done_with(&x.value()).await?;
             calls fail: taken(tasks).await?.fail(Failure::retry_after(x.time(), "later")).await?;
             calls give_back: taken(tasks).await?.give_back().await?;
             calls run: taken(tasks).await?.run(async { user_code("a future") }).await?;
@@ -82,16 +78,38 @@ pub(super) fn tasks() -> Table {
         }
         Attempt {
             calls extend: taken(tasks).await?.attempt().extend(x.time()).await?;
-            calls progress: taken(tasks).await?.attempt().progress(&x.value()).await?;
-        }
-        TaskFollower {
-            calls next: tasks.follow(completed(tasks, x).await?).next().await?;
         }
         Worker {
             waits run: tasks.worker().concurrency(2).run(async |_, _| { user_code("a handler"); Ok(()) }).await?;
             waits run_spawned: tasks.worker().run_spawned(async |_, _| { user_code("a handler"); Ok(()) }).await?;
             calls run_spawned_until: stop_during_a_spawned_task(tasks, x.time()).await?;
             calls run_until: stop_during_a_task(tasks, x.time()).await?;
+        }
+    })
+}
+
+/// The rows for results, progress, undoing and groups.
+pub(super) fn task_results() -> Table {
+    let table = table();
+    rows!(table, |tasks, x| {
+        DistributedTaskQueue {
+            calls cancel_group: tasks.cancel_group("g").await?;
+            calls groups: tasks.groups(None).await?;
+            calls status: tasks.status(old(tasks).await?).await?;
+            calls history: tasks.history(old(tasks).await?).await?;
+            calls result: tasks.result::<Item>(completed(tasks, x).await?).await?;
+            calls skip_undo: tasks.skip_undo(old(tasks).await?).await?;
+            calls has_undo_handler: tasks.has_undo_handler().await?;
+            calls remove_undo_handler: tasks.remove_undo_handler().await?;
+        }
+        TakenTask {
+            calls done_with: submitted_and_taken(tasks, x).await?.done_with(&x.value()).await?;
+        }
+        Attempt {
+            calls progress: taken(tasks).await?.attempt().progress(&x.value()).await?;
+        }
+        TaskFollower {
+            calls next: tasks.follow(completed(tasks, x).await?).next().await?;
         }
     })
 }

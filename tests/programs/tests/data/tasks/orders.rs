@@ -98,7 +98,7 @@ impl Providers for Fake {
         let void = move |books: &mut Books| {
             books.voided.insert(key);
             books.requests += 1;
-            books.requests % 5 != 0
+            !books.requests.is_multiple_of(5)
         };
         if self.books.call(void).await {
             Ok(())

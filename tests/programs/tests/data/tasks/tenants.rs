@@ -39,13 +39,13 @@ async fn open(process: &Process) -> Result<DistributedTaskQueue<u32>> {
 }
 
 async fn work(process: Process, tally: &Tally) -> Result {
-    let handler = async |job, _| {
+    let handler = async |job: u32, _| {
         if job != SMALL {
             tally.running.update(|jobs| jobs + 1);
             let _running = Running(tally);
             tally.most.update(|most| most.max(tally.running.get()));
             sleep(SECOND).await;
-            tally.finished.update(|jobs| jobs | 1 << job);
+            tally.finished.update(|jobs| jobs | (1_u64 << job));
         }
         Ok(())
     };
