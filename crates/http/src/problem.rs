@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+use atomix::queue::StepRefusal;
 use atomix::resource::shortage::FullQueue;
 use atomix::resource::text::brief;
 use atomix::transaction::TransactionError;
@@ -109,14 +110,15 @@ pub(crate) enum Outcome {
     Done,
 }
 
-/// Narrows down the code `refused` or `unavailable`. `queue-full` means that a queue is at its capacity.
+/// Narrows down an error's code. `queue-full` means that a queue is at its capacity.
 /// `other-parameters` means that the session already requested the same grant with other parameters.
 /// `key-used` means that the `Idempotency-Key` belongs to an item or task that the session no longer holds.
 /// `credentials-unconfirmed` means that the servers reject your credentials, but have no leader to confirm it.
 /// `waiting-period` means that the cluster was just restored or copied, and doesn't grant locks, permits,
 /// leadership, memberships or tasks yet. `journal-full` means that a journal has no space for an item. `dropped`
 /// means that a journal no longer has the next item. `unknown-position` means that it never had this position.
-/// `reader-moved` means that a named reader isn't at the expected position. Future versions may add reasons.
+/// `reader-moved` means that a named reader isn't at the expected position. `permanent` means that a task's
+/// step can never succeed, so you must fail the task without a retry. Future versions may add reasons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Reason {
@@ -129,6 +131,7 @@ pub(crate) enum Reason {
     Dropped,
     UnknownPosition,
     ReaderMoved,
+    Permanent,
 }
 
 impl Reason {
@@ -139,6 +142,16 @@ impl Reason {
     }
 }
 
+/// Converts the reason why a queue rejected a step or a task's progress.
+pub(crate) fn step_problem(refusal: StepRefusal) -> Problem {
+    let code = match refusal {
+        StepRefusal::Lost => Code::Lost,
+        StepRefusal::ProgressTooLarge => Code::TooLarge,
+        _ => Code::Refused,
+    };
+    Problem::new(code, refusal).because(refusal.is_permanent().then_some(Reason::Permanent))
+}
+
 /// An error.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = Problem)]
@@ -147,7 +160,7 @@ pub(crate) struct ProblemBody<'a> {
     title: &'static str,
     status: u16,
     code: Code,
-    /// Present only for some errors with the code `refused` or `unavailable`.
+    /// Present only for some errors.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     reason: Option<Reason>,

@@ -17,7 +17,7 @@ _LEAVES = frozenset({str, int, bool, NoneType})
 """The types that never need a tag."""
 _FOREIGN_TAG = re.compile(rb'"\$(f32|some|map)"')
 """The tags of the types that Python may lack."""
-_USER_FIELDS = frozenset({"key", "value", "old", "data", "read", "then"})
+_USER_FIELDS = frozenset({"key", "value", "old", "data", "read", "then", "result", "progress", "output"})
 """The fields of a response that can contain tags."""
 
 

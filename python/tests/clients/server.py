@@ -18,6 +18,7 @@ class Server:
         self._stack = stack
         self._flags = flags
         self._folder = folder
+        self._flags = flags
         self.address, self._http = reserve_address(stack), reserve_address(stack)
         self.network = stack.enter_context(closing(Network()))
         # Native clients dial the address that a server advertises, so that must be the proxy's.

@@ -75,9 +75,12 @@ Operations for "then":
   journal append    value
   journal advance   reader, from, to
   journal trim      through
-  tasks submit      value, [delay], [priority], [key], [rerun], [group], [headers]
+  tasks submit      value, [delay], [priority], [key], [rerun], [group], [headers], [keep_result]
   tasks cancel      id or key
-  tasks done        token (only for a task that was taken through the HTTP API)
+  tasks abort       id or key
+  tasks discard     id
+  tasks done        token, [result] or [dropped] (only for a task that was taken through the HTTP API)
+  tasks step        token, name, value (only inside `atomix tasks step`, or for a step begun over HTTP)
 
 Keys and values are JSON, so 5 is a number and "5" is a string. Other atomix commands store keys and
 values as strings unless you run them with --json.
@@ -105,7 +108,7 @@ Fields of the results:
   journal append          position
   journal trim            dropped
   tasks submit            id, added, and in JSON also id_text
-  tasks cancel            removed
+  other tasks operations  removed (only cancel, abort and discard)
 
 Exits with 10 if a condition isn't met, and with 1 if the cluster rejects an operation. In both
 cases, nothing is changed."#)]

@@ -28,6 +28,7 @@ const CHECKING_ROUTES: [&str; 8] = [
     "/v1/rate-limiters/acquire/",
     "/v1/semaphores/holder/",
     "/v1/tasks/outcome/",
+    "/v1/tasks/status/",
     "/v1/tasks/take/",
 ];
 

@@ -30,7 +30,7 @@ const CLIENT_VARIABLES: [&str; 9] = [
 ];
 /// The variables that `atomix` commands set for their child processes, plus `URL` for HTTP callers. We don't
 /// warn about these, because a child process that inherits them may itself start a server or a client.
-const OTHERS: [&str; 21] = [
+const OTHERS: [&str; 23] = [
     "ELECTION_PATH",
     "EPOCH",
     "GROUP_PATH",
@@ -42,6 +42,7 @@ const OTHERS: [&str; 21] = [
     "SHARDS_PATH",
     "SHARD_COUNT",
     "SHARD_TOKEN",
+    "STEP_KEY",
     "TASK",
     "TASK_ATTEMPT",
     "TASK_GROUP",
@@ -49,6 +50,7 @@ const OTHERS: [&str; 21] = [
     "TASK_ID",
     "TASK_KEY",
     "TASK_PROGRESS",
+    "TASK_REPORT",
     "TASK_TICK",
     "TASK_TOKEN",
     "URL",

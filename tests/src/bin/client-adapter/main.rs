@@ -6,6 +6,7 @@ mod journals;
 mod resources;
 mod scope;
 mod streams;
+mod tasks;
 mod transactions;
 
 use std::time::Duration;

@@ -28,7 +28,7 @@ impl Adapter {
         let mut scope = Scope::open(&self.runner, greeting).await;
         loop {
             match scope.next().await {
-                Command::Return { result: Ending::Done } => return Ok(()),
+                Command::Return { result: Ending::Done, .. } => return Ok(()),
                 Command::Return { .. } => return Err(Error::Settings("the scenario says so".into())),
                 command => scope.reply(Ok(self.within(txn, command, guards).await?)).await,
             }
@@ -63,7 +63,9 @@ impl Adapter {
                     .advance(position(&from), position(&to));
             }
             Command::RequireAbsent { key } => _ = self.map.within(txn).require_absent(&key),
-            Command::Complete => guards.attempt.as_ref().expect("a handler").within(txn).done(),
+            Command::Complete { value: None } => guards.attempt().within(txn).done(),
+            Command::Complete { value: Some(value) } => guards.attempt().within(txn).done_with(&value),
+            Command::FinishStep { value } => guards.step.as_ref().expect("a step").within(txn).done(&value),
             Command::PutOutside { key, value } => _ = self.map.put(&key, &value).await?,
             other => panic!("{other:?} isn't valid in a transaction"),
         }

@@ -9,6 +9,7 @@ mod journals;
 mod numbers;
 mod pass;
 mod queues;
+mod results;
 mod singles;
 mod sizes;
 mod tables;

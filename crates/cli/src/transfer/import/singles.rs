@@ -25,6 +25,7 @@ pub(super) async fn import(pass: &mut Pass<'_>) -> Result {
         Record::Entry { .. }
         | Record::Settings(_)
         | Record::Queued(..)
+        | Record::Result(_)
         | Record::Journal(_)
         | Record::Item(_) => Ok(()),
     }

@@ -2,9 +2,10 @@
 
 mod schema;
 
+use atomix::queue::StepRefusal;
 use atomix::resource::encoding::Any;
 use atomix::resource::idempotency::{Finding, KeyedRequest};
-use atomix::{JournalError, Transaction, TransactionError};
+use atomix::{JournalError, QueueError, Transaction, TransactionError};
 use axum::Extension;
 use axum::http::HeaderValue;
 use axum::response::{IntoResponse, Response};
@@ -20,7 +21,7 @@ use self::schema::TransactionBody;
 use crate::callers::{Caller, Client};
 use crate::fences::{FenceHeader, Fences, not_held};
 use crate::gateway::Routes;
-use crate::problem::{Code, Problem, Reason, Result};
+use crate::problem::{Code, Problem, Reason, Result, step_problem};
 use crate::request::NoParams;
 use crate::request::idempotency::{Writes, is_replay};
 use crate::request::json::{Data, Json};
@@ -71,7 +72,8 @@ struct Run<'a> {
 /// `token_text` that you received with the task.
 ///
 /// `tasks done` counts as two operations, needs no session, and only works for a task that was taken over
-/// HTTP.
+/// HTTP. Similarly, `tasks step` stores the output of a step that you have begun, so that the transaction's
+/// writes take effect exactly once.
 #[utoipa::path(post, path = "/v1/transactions", tag = "transactions", params(FenceHeader),
     request_body = TransactionBody, responses(
     (status = 200, description = "The transaction was committed", body = TransactionResult,
@@ -80,8 +82,8 @@ struct Run<'a> {
             lower one, and no others"))),
     (status = 409, description = "An operation was rejected, a guard in `Atomix-Fence` is \
         no longer held, or a write with a version condition needs `tagged=true` to keep the stored types"),
-    (status = 412, description = "A condition wasn't met, or the task in `tasks done` is no longer held. \
-        `unmet` identifies the part of the transaction that failed, such as `if[0]`"),
+    (status = 412, description = "A condition wasn't met, or the task in `tasks done` or `tasks step` is no \
+        longer held. `unmet` identifies the part of the transaction that failed, such as `if[0]`"),
 ))]
 async fn run_transaction(
     caller: Caller,
@@ -95,7 +97,7 @@ async fn run_transaction(
     let response = match (Run { plan: &plan, fences, keyed }).until_decided(&caller).await {
         Ok(Outcome::Done(report)) => done(&report, keyed),
         Ok(Outcome::Unmet(place)) => {
-            let cause = if place.completes_task() {
+            let cause = if place.needs_task() {
                 "refers to a task that you no longer hold, or uses a `token` that was rounded (send the \
                  `token_text` that you received with the task)"
             } else {
@@ -173,6 +175,11 @@ impl<'a> Run<'a> {
                     error => error.into(),
                 });
             };
+            match error.reason().and_then(|reason| reason.downcast_ref()) {
+                Some(QueueError::Step(StepRefusal::Lost)) => return Ok(Outcome::Unmet(place)),
+                Some(QueueError::Step(refusal)) => return Err(blame(place, step_problem(*refusal))),
+                _ => {}
+            }
             let problem = match error {
                 TransactionError::Unmet(_) => return Ok(Outcome::Unmet(place)),
                 TransactionError::Refused(..) if place.completes_task() => return Ok(Outcome::Unmet(place)),

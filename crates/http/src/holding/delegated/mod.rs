@@ -14,10 +14,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix::queue::Queue;
-use atomix::queue::op::{Done, Extend};
+use atomix::queue::op::{Complete, Done, Extend};
 use atomix::resource::LocalTime;
 use atomix::resource::delegation::{
-    self, Action, Answer, Call, Command, Origin, Promise, REQUEST, Shortage, Terms, reply_of,
+    self, Action, Answer, Call, Command, Name, Origin, Promise, REQUEST, Shortage, Terms, reply_of,
 };
 use atomix::{Index, ResourceError, Session, SessionState};
 use tokio::time::timeout;
@@ -181,9 +181,9 @@ impl SessionRequest {
         number: u64,
         ending: &Ending,
     ) -> Result<(), Rejection> {
-        let (name, call) = (kinds::name(kind, path, None), kinds::report(ending));
+        let name = kinds::name(kind, path, None);
         let is_release = matches!(ending, Ending::Release | Ending::Return);
-        let problem = match self.send(path, Action::End { name, number, how: ending.code(), call }).await? {
+        let problem = match self.send_ending(path, number, ending, name).await? {
             Answer::Done => return Ok(()),
             Answer::Lost | Answer::Forgotten if is_release => return Ok(()),
             Answer::Forgotten => return Err(refusals::forgotten(number)),
@@ -201,6 +201,20 @@ impl SessionRequest {
             _ => unexpected(),
         };
         Err(problem.into())
+    }
+
+    /// Sends a release or a report. If the cluster rejects a task's result, completes the task without it,
+    /// because the task would otherwise run again.
+    async fn send_ending(&self, path: &str, number: u64, ending: &Ending, name: Name) -> Result<Answer> {
+        let mut simpler = None;
+        loop {
+            let ending = simpler.as_ref().unwrap_or(ending);
+            let (how, call) = (ending.code(), kinds::report(ending));
+            match self.send(path, Action::End { name: name.clone(), number, how, call }).await {
+                Err(problem) => simpler = Some(ending.without_result(problem.code).ok_or(problem)?),
+                answer => return answer,
+            }
+        }
     }
 
     /// Tells a task queue that this session takes no more tasks.
@@ -243,8 +257,13 @@ impl Contact<'_> {
     /// another client.
     async fn send(&self, path: &str, action: Action) -> Result<Reply> {
         let sent = self.session.now();
-        let reply =
-            delegation::send(&*self.session, &Command::Act(self.session_request.id.key, action)).await;
+        let has_result = matches!(&action, Action::End { call: Some(call), .. } if call.is::<Complete>());
+        let command = Command::Act(self.session_request.id.key, action);
+        let reply = if has_result {
+            delegation::send_storing(&*self.session, &command).await
+        } else {
+            delegation::send(&*self.session, &command).await
+        };
         match reply.map_err(|error| self.client.explain(path, error.into()))? {
             (_, Answer::Ended) => Err(refusals::gone()),
             (_, Answer::Foreign) => Err(refusals::foreign()),

@@ -15,8 +15,8 @@ type Tasks = DistributedTaskQueue<Item>;
 const KEY: &str = "old";
 
 /// A task queue with one task.
-pub(super) fn tasks() -> Table {
-    let table = TableOf::new(async |x| x.atomix.get::<Tasks>(&x.path).await)
+fn table() -> TableOf<Tasks> {
+    TableOf::new(async |x| x.atomix.get::<Tasks>(&x.path).await)
         .reset(async |tasks, x| {
             tasks.configure(QueueSettings::default().attempts(1_000)).await?;
             x.atomix.queue::<Item>(&x.path).await?.clear().await?;
@@ -27,7 +27,12 @@ pub(super) fn tasks() -> Table {
         .contents(async |tasks, _| {
             Ok(tasks.inspect().await.map(|tasks| (tasks.ready, tasks.settings.get_attempts()))?)
         })
-        .claims(async |tasks, _| Ok(tasks.inspect().await?.in_hand));
+        .claims(async |tasks, _| Ok(tasks.inspect().await?.in_hand))
+}
+
+/// The rows for submitting, running and managing tasks.
+pub(super) fn tasks() -> Table {
+    let table = table();
     rows!(table, |tasks, x| {
         DistributedTaskQueue {
             writes submit_with: tasks.submit_with(&x.value(), TaskOptions::new().delay(x.time()).priority(1)).await?;
@@ -83,6 +88,32 @@ pub(super) fn tasks() -> Table {
     })
 }
 
+/// The rows for results, progress, undoing and groups.
+pub(super) fn task_results() -> Table {
+    let table = table();
+    rows!(table, |tasks, x| {
+        DistributedTaskQueue {
+            calls cancel_group: tasks.cancel_group("g").await?;
+            calls groups: tasks.groups(None).await?;
+            calls status: tasks.status(old(tasks).await?).await?;
+            calls history: tasks.history(old(tasks).await?).await?;
+            calls result: tasks.result::<Item>(completed(tasks, x).await?).await?;
+            calls skip_undo: tasks.skip_undo(old(tasks).await?).await?;
+            calls has_undo_handler: tasks.has_undo_handler().await?;
+            calls remove_undo_handler: tasks.remove_undo_handler().await?;
+        }
+        TakenTask {
+            calls done_with: submitted_and_taken(tasks, x).await?.done_with(&x.value()).await?;
+        }
+        Attempt {
+            calls progress: taken(tasks).await?.attempt().progress(&x.value()).await?;
+        }
+        TaskFollower {
+            calls next: tasks.follow(completed(tasks, x).await?).next().await?;
+        }
+    })
+}
+
 async fn old(tasks: &Tasks) -> Step<Index> {
     Ok(tasks.get_by_key(KEY).await?.map_or(Index(0), |task| task.id))
 }
@@ -95,6 +126,16 @@ async fn taken(tasks: &Tasks) -> Step<TakenTask<Item>> {
 async fn submitted_and_taken(tasks: &Tasks, x: &Input) -> Step<TakenTask<Item>> {
     tasks.submit_with(&x.value(), TaskOptions::new().priority(1)).await?;
     Ok(tasks.take().await?)
+}
+
+/// Completes a task with a result that the queue keeps, and returns the task's ID.
+async fn completed(tasks: &Tasks, x: &Input) -> Step<Index> {
+    let options = TaskOptions::new().priority(2).keep_result(Duration::from_secs(600));
+    tasks.submit_with(&x.value(), options).await?;
+    let task = tasks.take().await?;
+    let id = task.attempt().id();
+    task.done_with(&x.value()).await?;
+    Ok(id)
 }
 
 /// Waits for the outcome of a task that is canceled right after its submission.
