@@ -214,10 +214,6 @@ features! {
     LossNotices: "(0.3.0 loss notices)", V0_3_0, Registry;
     /// HTTP callers can own shards.
     HttpShards: "(0.3.0 http shards)", V0_3_0, Registry;
-    /// Tasks can have results, progress and steps, and a group can run several tasks at once.
-    TaskSteps: "(0.3.0 task steps)", V0_3_0, Registry;
-    /// A call can take permits from several rate limiters at once, and settle its cost afterward.
-    MeteredLimits: "(0.3.0 metered limits)", V0_3_0, Registry;
 }
 
 /// Returns the oldest release that supports every feature for which `is_on` returns `true`, or `None` if

@@ -1,7 +1,7 @@
 //! Tests the steps, progress and results of tasks. `python/tests/clients` has the scenarios for whole workers.
 
 use atomix::Cluster;
-use atomix::resource::{Feature, Registry};
+use atomix::resource::Registry;
 use serde_json::{Value, json};
 
 use super::{LONG, session};
@@ -88,7 +88,7 @@ async fn groups_are_listed_in_pages_and_canceled() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_worker_completes_tasks_before_the_upgrade_is_final() {
-    let as_of_0_2_0 = |registry: Registry| registry.as_of(Feature::TaskSteps.name(), 0).as_of("queue", 48);
+    let as_of_0_2_0 = |registry: Registry| registry.as_of("queue", 48);
     let world = World::of(Cluster::dev(1).registry(as_of_0_2_0), |gateway| gateway).await;
     let http = &world.http;
     let id = http.post("/v1/tasks/submit/t?keep_outcome=true", 1).await.ok()["id"].take();

@@ -9,6 +9,7 @@ use crate::args::At;
 use crate::args::values::duration;
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum InHandler {
     /// In a worker's command, runs one step of the task and prints its output, unless an earlier attempt did
     #[command(after_help = "\
