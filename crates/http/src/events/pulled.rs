@@ -32,7 +32,7 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    pub(crate) fn push(&mut self, Event { name, data }: &Event, id: impl Display) {
+    pub(crate) fn push(&mut self, Event { name, data, .. }: &Event, id: impl Display) {
         self.last_id = id.to_string();
         // Writing to a string can't fail.
         let _ = write!(self.text, "event: {name}\ndata: {data}\nid: {}\n\n", self.last_id);

@@ -20,7 +20,7 @@ use crate::callers::Caller;
 use crate::problem::{Code, Problem, Result};
 
 /// The routes whose handlers call [`Caller::check_may_wait`] before they wait.
-const CHECKING_ROUTES: [&str; 8] = [
+const CHECKING_ROUTES: [&str; 9] = [
     "/v1/elections/leader/",
     "/v1/journals/items/",
     "/v1/locks/holder/",
