@@ -114,9 +114,10 @@ pub(crate) enum Outcome {
 /// `key-used` means that the `Idempotency-Key` belongs to an item or task that the session no longer holds.
 /// `credentials-unconfirmed` means that the servers reject your credentials, but have no leader to confirm it.
 /// `waiting-period` means that the cluster was just restored or copied, and doesn't grant locks, permits,
-/// leadership, memberships or tasks yet. `journal-full` means that a journal has no space for an item. `dropped`
-/// means that a journal no longer has the next item. `unknown-position` means that it never had this position.
-/// `reader-moved` means that a named reader isn't at the expected position. Future versions may add reasons.
+/// leadership, memberships or tasks yet. `journal-full` means that a journal has no space for an item.
+/// `dropped` means that it no longer has the next item. `unknown-position` means that it never had this
+/// position. `reader-moved` means that a named reader isn't at the expected position. Future versions may add
+/// reasons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Reason {

@@ -117,7 +117,7 @@ fn bodies(description: &Value, operation: &Value) -> impl Iterator<Item = String
 const TEXT_KEY: &str = "maps?key=1&json_key=false";
 const JSON_KEY: &str = "maps?key=1&json_key=true";
 
-/// Creates a journal and a reader, or restores their settings. Returns the position at which the reader stays.
+/// Creates a journal and a reader, or restores their settings. Returns the reader's position.
 async fn prepare_journal(http: &Http) -> Value {
     let retention = json!({"max_age_ms": 86_400_000, "max_bytes": 1 << 20, "when_full": "reject"});
     http.post("/v1/journals/create/journals", &retention).await.ok();

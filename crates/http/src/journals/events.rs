@@ -47,8 +47,8 @@ struct ResumeHeader {
     responses(
     (status = 200, description = "Server-sent events", content_type = "text/event-stream"),
     (status = 404, description = "The journal doesn't exist"),
-    (status = 409, description = "The next item was dropped (`dropped`), or the journal never had this position \
-        (`unknown-position`)"),
+    (status = 409, description = "The next item was dropped (`dropped`), or the journal never had this \
+        position (`unknown-position`)"),
 ))]
 async fn follow_journal(
     caller: Caller,

@@ -64,8 +64,8 @@ fn checked(retention: JournalRetention) -> Result<Retention> {
 #[utoipa::path(post, path = "/v1/journals/create/{*path}", tag = "journals", params(At),
     request_body = JournalRetention, responses(
     (status = 204, description = "The journal exists"),
-    (status = 409, description = "The journal was created with a different retention. This isn't an error once \
-        the retention has been changed with `PUT /v1/journals/retention`"),
+    (status = 409, description = "The journal was created with a different retention. This isn't an error \
+        once the retention has been changed with `PUT /v1/journals/retention`"),
 ))]
 async fn create_journal(
     caller: Caller,

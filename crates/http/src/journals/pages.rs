@@ -80,7 +80,7 @@ pub(super) async fn wait_for(
 }
 
 start_params!(Read {
-    /// Starts after the stored position of this named reader, without advancing it. Use it instead of `after`.
+    /// Starts after this named reader's position, without advancing it. Use it instead of `after`.
     reader: Option<String>,
     /// Maximum number of items, 1,000 by default. A page also ends at about 256 KiB.
     #[param(minimum = 1, maximum = 4_096)]
@@ -92,12 +92,12 @@ start_params!(Read {
 
 /// Reads a page of items.
 ///
-/// To see every item once and in order, pass each page's `end` as `after` in your next request, to any server.
+/// To see every item once and in order, pass each page's `end` as `after` in your next request.
 #[utoipa::path(get, path = "/v1/journals/items/{*path}", tag = "journals", params(At, Read), responses(
     (status = 200, description = "The page, which is empty if no item arrived in time", body = JournalPage),
     (status = 404, description = "The journal or the named reader doesn't exist"),
-    (status = 409, description = "The next item was dropped (`dropped`), or the journal never had this position \
-        (`unknown-position`)"),
+    (status = 409, description = "The next item was dropped (`dropped`), or the journal never had this \
+        position (`unknown-position`)"),
 ))]
 async fn read_journal(caller: Caller, At(path): At, Params(read): Params<Read>) -> Result<Json<JournalPage>> {
     if read.reader.is_some() && (read.after.is_some() || read.ago_ms.is_some()) {

@@ -102,8 +102,8 @@ struct Advance {
 /// Advances a named reader, provided that it is still at the position from which you read.
 ///
 /// To process each item exactly once, use `journal advance` in a transaction with your other writes instead.
-#[utoipa::path(post, path = "/v1/journals/advance/{*path}", tag = "journals", params(At, Advance, FenceHeader),
-    responses(
+#[utoipa::path(post, path = "/v1/journals/advance/{*path}", tag = "journals",
+    params(At, Advance, FenceHeader), responses(
     (status = 204, description = "The reader is now at `to`"),
     (status = 404, description = "The journal or the reader doesn't exist"),
     (status = 409, description = "The reader isn't at `from` (`reader-moved`)"),
@@ -129,8 +129,8 @@ async fn advance_journal_reader(
 #[utoipa::path(post, path = "/v1/journals/rewind/{*path}", tag = "journals", params(At, Placed), responses(
     (status = 200, description = "The reader's new position", body = JournalPlace),
     (status = 404, description = "The journal or the reader doesn't exist"),
-    (status = 409, description = "The next item was dropped (`dropped`), or the journal never had this position \
-        (`unknown-position`)"),
+    (status = 409, description = "The next item was dropped (`dropped`), or the journal never had this \
+        position (`unknown-position`)"),
 ))]
 async fn rewind_journal_reader(
     caller: Caller,
