@@ -91,12 +91,7 @@ impl<'a> Turns<'a> {
                 let follower = observer.start("topic follow", &[path])?;
                 delivered(follower, item, async || change("topic publish", &[path, item]).await).await
             }
-            Kind::Group => {
-                change("group join", &[path, "--id", item, "--", "true"]).await?;
-                let members = observer.run("group list", &[path]).await?;
-                ensure!(all_items.lines().all(|id| members.contains(id)), "the members are {members}");
-                Ok(())
-            }
+            Kind::Group => self.join(path, item, &all_items).await,
             Kind::Latch => {
                 let latch = [&format!("{path}/{turn}"), "--count", "1"];
                 tokio::try_join!(observer.run("latch wait", &latch), change("latch count-down", &latch))?;
@@ -119,6 +114,15 @@ impl<'a> Turns<'a> {
             }
             Kind::Etcd => etcd::share(&self.gateways.etcd, turn).await,
         }
+    }
+
+    /// Checks that one client lists the members that both have added.
+    async fn join(&self, path: &str, id: &str, all_ids: &str) -> Result<()> {
+        let [actor, observer] = self.clients;
+        actor.run("group join", &[path, "--id", id, "--", "true"]).await?;
+        let members = observer.run("group list", &[path]).await?;
+        ensure!(all_ids.lines().all(|id| members.contains(id)), "the members are {members}");
+        Ok(())
     }
 
     /// Checks that one client reads what both have appended.
