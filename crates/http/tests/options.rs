@@ -3,7 +3,9 @@
 //! The list of routes comes from the OpenAPI description, so new routes are covered automatically. When the
 //! tests run at full size, each route is also tried with every combination of its other options.
 
-use atomix::collections::queue::TaskOptions;
+use atomix::collections::queue::op::SetUndoHandler;
+use atomix::collections::queue::{Queue, TaskOptions};
+use atomix::resource::{Handle, Sharing};
 use atomix::{Atomix, Fencing as _, FencingToken, QueueSettings};
 use serde_json::{Value, json};
 
@@ -272,14 +274,26 @@ async fn each_write_with_a_key_takes_effect_once() {
 
 /// If a URI names a task by its id, creates a task that fits the route. Returns the URI with that id.
 async fn with_task(atomix: &Atomix, uri: &str) -> String {
+    if uri.contains("/undo-handler/") {
+        add_undo_handler(atomix, "/tasks").await;
+    }
     let Some(uri) = uri.strip_suffix("&id=1") else { return uri.into() };
     let path = format!("/tasks-{}", uri.split('/').nth(3).unwrap());
     let tasks = atomix.task_queue::<u8>(&path, QueueSettings::default().attempts(1)).await.unwrap();
     let id = tasks.submit_with(&1, TaskOptions::new()).await.unwrap().id;
-    if uri.contains("/revive/") || uri.contains("/discard/") {
+    if uri.contains("/skip-undo/") {
+        add_undo_handler(atomix, &path).await;
+    }
+    if ["/revive/", "/discard/", "/skip-undo/"].iter().any(|action| uri.contains(action)) {
         tasks.take().await.unwrap().fail("a test").await.unwrap();
     }
     format!("{}&id={}", uri.replace("/tasks?", &format!("{path}?")), id.0)
+}
+
+async fn add_undo_handler(atomix: &Atomix, path: &str) {
+    let session = atomix.session().await.unwrap();
+    let queue = Handle::<Queue>::open(&session, path, &None, Sharing::Shared).await.unwrap();
+    queue.command(&SetUndoHandler { is_on: true }).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

@@ -12,6 +12,8 @@ from ._tagged import serialize
 
 MAX_JSON_BYTES = 1_000_000
 """A larger result or output wouldn't fit in the queue, and a proxy might reject its request."""
+WITHHELD = object()
+"""Stands for a handler's return value that nobody asked for, which therefore never leaves the process."""
 _MISSING = {
     "not-kept": "its result wasn't kept: submit it with `keep_result`, or set the queue's `keep_results`",
     "too-large": "its result was too large to store",
@@ -139,6 +141,8 @@ def result_fields(result: object) -> dict[str, Any]:
     """Returns the fields that report a handler's result. This never fails, or the task would run again."""
     if result is None:
         return {}
+    if result is WITHHELD:
+        return {"dropped": "not-kept"}
     try:
         fields = {"result": plain(result)}
         return fields if len(serialize(fields)[0]) <= MAX_JSON_BYTES else {"dropped": "too-large"}

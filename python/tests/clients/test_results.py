@@ -6,7 +6,7 @@ from tests.support.servers import WAIT
 
 from .conftest import Launch
 from .server import Observer
-from .test_steps import TOO_LARGE
+from .test_steps import TOO_LARGE, begin
 
 
 def test_a_follower_sees_the_progress_and_the_outcome(launch: Launch, observer: Observer) -> None:
@@ -38,13 +38,16 @@ def test_a_task_without_a_result_runs_once(launch: Launch, observer: Observer, e
 
 # A worker's command can't complete its task in a transaction.
 @pytest.mark.without("shell")
-def test_a_transaction_completes_a_task_with_its_result(launch: Launch, observer: Observer) -> None:
+def test_a_transaction_completes_a_task_with_its_last_step_and_its_result(
+    launch: Launch, observer: Observer
+) -> None:
     task = observer.tasks.submit("a", keep_result=60).id
     driver = launch()
     driver.start("work", concurrency=1)
-    driver.scope("task").start("transact")
+    begin(driver, driver.scope("task"), "ship").start("transact")
     transaction = driver.scope("transaction")
     transaction.call("add")
     transaction.call("complete", value="answer")
+    transaction.call("finish_step", value="parcel")
     transaction.finish()
     assert observer.tasks.result(task, str, WAIT) == "answer" and observer.counter.get() == 1

@@ -100,11 +100,23 @@ def test_steps_survive_a_lost_session_and_a_late_output_is_rejected(
     run_step(driver, handler, "ship", "parcel")
 
 
-def test_an_output_that_can_never_be_stored_ends_its_task(launch: Launch, observer: Observer) -> None:
+@pytest.mark.parametrize("is_atomic", [False, True])
+def test_an_output_that_can_never_be_stored_ends_its_task(
+    launch: Launch, observer: Observer, is_atomic: bool
+) -> None:
     task = observer.tasks.submit("a", keep_outcome=True)
     driver = launch()
     driver.start("work", concurrency=1)
-    begin(driver, driver.scope("task"), "render").finish(value=TOO_LARGE)
+    step = begin(driver, driver.scope("task"), "render")
+    if is_atomic:
+        step.start("transact")
+        transaction = driver.scope("transaction")
+        transaction.call("finish_step", value=TOO_LARGE)
+        transaction.finish()
+        assert step.outcome() != "ok"
+        step.finish("fail")
+    else:
+        step.finish(value=TOO_LARGE)
     assert observer.tasks.wait(task.id, WAIT) == "dead"
 
 

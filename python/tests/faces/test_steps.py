@@ -7,8 +7,9 @@ from typing_extensions import assert_type
 
 from atomix_client import Dead, Lost, NoResult, QueueSettings, Undecodable
 from atomix_client.aio import Attempt, Client, Step, TaskQueue
+from tests.support.relay import Relay
 from tests.support.servers import WAIT
-from tests.support.tasks import together
+from tests.support.tasks import together, until
 
 
 @dataclass
@@ -93,6 +94,40 @@ async def test_a_producer_gets_the_result_or_the_error(atomix: Client, path: str
         await (await take(jobs)).fail(Dead("no stock"))
 
     await together(produce, work)
+
+
+async def test_a_worker_only_sends_a_result_that_is_wanted(atomix: Client, relay: Relay, path: str) -> None:
+    jobs = atomix.task_queue(path, int)
+    tasks = [await jobs.submit(1, keep_outcome=True), await jobs.submit(2, keep_result=60)]
+
+    async def handle(attempt: Attempt[int]) -> str:
+        if attempt.data == 2:
+            worker.stop()
+        return f"secret {attempt.data}"
+
+    async with Client(relay.url) as far:
+        worker = far.task_queue(path, int).worker(handle)
+        await worker.run()
+    assert await jobs.result(tasks[1].id) == "secret 2" and b"secret 1" not in b"".join(relay.requests)
+    with pytest.raises(NoResult, match="wasn't kept"):
+        await jobs.result(tasks[0].id)
+
+
+async def test_a_proxy_that_rejects_a_result_does_not_hold_up_its_task(relay: Relay, path: str) -> None:
+    async with Client(relay.url) as far:
+        jobs = far.task_queue(path, int)
+        task = await jobs.submit(1, keep_result=60)
+        attempt = await take(jobs)
+        relay.own_prefix = b"POST /v1/tasks/done"
+        relay.own_response = b"HTTP/1.1 413 Too Large\r\nContent-Length: 0\r\n\r\n"
+
+        async def accept_small_requests() -> None:
+            await until(lambda: any(b"dropped" in request for request in relay.requests))
+            relay.own_response = None
+
+        await together(lambda: attempt.done("large"), accept_small_requests)
+        with pytest.raises(NoResult, match="too large"):
+            await jobs.result(task.id)
 
 
 async def test_settings_that_are_left_out_remain(atomix: Client, path: str) -> None:

@@ -244,6 +244,10 @@ class Grants:
         query["grant"] = holding.grant["grant"]
         route = f"{'queues' if holding.slot.kind == 'item' else 'tasks'}/{result}{holding.slot.path}"
         request = session.request("POST", route, query, body, is_write=True)
+        if body is not NO_BODY and "result" in body:
+            request.without_result = lambda why: session.request(
+                "POST", route, query, {"dropped": why}, is_write=True
+            )
         reporting = session.give_back(holding, request)
         await asyncio.wait([reporting], timeout=self._transport.overtime(0))
         if not reporting.done():

@@ -179,6 +179,8 @@ class Request:
         self.check: Callable[[], None] = lambda: None
         """Runs just before each attempt is sent, and raises an error to prevent it."""
         self.protection: Any = None
+        self.without_result: Callable[[str], Request] | None = None
+        """For a request with a task's result, builds one that gives a reason for dropping it instead."""
 
     def add_parameter(self, parameter: str) -> None:
         self.target += f"{'&' if '?' in self.target else '?'}{parameter}"

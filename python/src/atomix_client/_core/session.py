@@ -184,6 +184,11 @@ class Session:
             try:
                 return await self.send(request, now() + self.validity)
             except AtomixError as error:
+                # A proxy that rejects a task's result must not keep the task from completing.
+                is_rejected = error._is_too_large or (type(error) is NotDone and error.code is None)
+                if is_rejected and request.without_result:
+                    request = request.without_result("too-large" if error._is_too_large else "unencodable")
+                    continue
                 is_outage = error.code in (None, "unavailable", "outcome-unknown", "limit", "unauthenticated")
                 if self.is_ended or not is_outage:
                     raise

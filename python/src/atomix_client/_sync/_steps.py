@@ -57,9 +57,11 @@ def run(attempt: "Attempt[Any]", name: str, work: "Callable[[Step], object]", co
         step = Step(attempt, name, found["key"], codec)
         try:
             found["output"] = step._finish(_bridge.result_of(work(step)))
-        except AtomixError as error:
-            if error._is_permanent:
-                raise Dead(f"the output of step {name!r} can't be stored: {error}") from error
+        except Exception as error:
+            # The work may have wrapped the error of its transaction in one of its own.
+            for cause in (error, *(transaction._failure for transaction, _ in step._offered)):
+                if isinstance(cause, AtomixError) and cause._is_permanent:
+                    raise Dead(f"the output of step {name!r} can't be stored: {cause}") from error
             raise
     return decoded(codec, found["output"], f"the output of step {name!r}")
 
@@ -70,8 +72,8 @@ class Step:
     def __init__(self, attempt: "Attempt[Any]", name: str, key: str, codec: Codec[Any]) -> None:
         self._attempt = attempt
         self._codec = codec
-        self._offered: list[tuple[list[Any], Any]] = []
-        """The results of each transaction that would store an output, along with that output."""
+        self._offered: list[tuple[Transaction, Any]] = []
+        """Each transaction that would store an output, along with that output."""
         self.name = name
         """The name of the step."""
         self.key = key
@@ -99,8 +101,8 @@ class Step:
 
     def _finish(self, output: object) -> Any:
         """Stores the output unless a transaction did, and returns the stored data."""
-        for results, data in self._offered:
-            if results:
+        for transaction, data in self._offered:
+            if transaction._results:
                 return data
         try:
             return (send(self._attempt, "finish-step", self._encode(output), name=self.name))["output"]
@@ -128,4 +130,4 @@ class StepWithin(Within):
             raise step._attempt._lost()
         data = step._encode(output)
         self._do("tasks step", token=step._attempt.token, name=step.name, value=data)
-        step._offered.append((self._transaction._results, data))
+        step._offered.append((self._transaction, data))

@@ -248,11 +248,13 @@ class TaskQueue(Scheduling[V], Following):
     ) -> None:
         """Calls `handler` for each task in the queue until the process receives SIGTERM.
 
-        If the handler returns, the task is completed, and the return value is its result (see
-        `Attempt.done`). If the handler raises an exception, the attempt fails, and the queue retries the task
-        if it has attempts left. Raise `Retry` to choose the delay, `Postpone` to run the task later without
-        using up an attempt, or `Dead` to fail the task permanently. If the handler calls `sys.exit`, the
-        attempt fails and the worker stops.
+        If the handler returns, the task is completed, and the return value is its result. The worker only
+        sends that value to the cluster if the task has `keep_result` or the queue has `keep_results`.
+
+        If the handler raises an exception, the attempt fails, and the queue retries the task if it has
+        attempts left. Raise `Retry` to choose the delay, `Postpone` to run the task later without using up an
+        attempt, or `Dead` to fail the task permanently. If the handler calls `sys.exit`, the attempt fails
+        and the worker stops.
 
         On SIGTERM, the worker stops taking tasks, and this method returns once the running handlers finish.
         If the `grace` period elapses first, the unfinished tasks return to the queue without using up an

@@ -16,7 +16,7 @@ from .._core.postponements import Postponements
 from .._core.scopes import contained
 from .._errors import Lost, NotDone
 from .._records import Dead, Postpone, Retry
-from .._task_records import TaskHistory, history_of
+from .._task_records import WITHHELD, TaskHistory, history_of
 from .._time import Duration, now, seconds
 from . import _bridge
 from ._attempt import Attempt
@@ -220,7 +220,8 @@ class Worker(Generic[V]):
             if inspect.isgenerator(result) or inspect.isasyncgen(result):
                 raise TypeError(_GENERATOR)
             result = _bridge.result_of(result)
-            attempt._result = None if undo else result
+            if result is not None and not undo:
+                attempt._result = result if attempt._holding.grant.get("keeps_result") else WITHHELD
         except Exception:
             # If the worker's own guard caused the failure, the task must not use up an attempt.
             self._check_guards()

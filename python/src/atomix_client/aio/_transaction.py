@@ -87,6 +87,8 @@ class Transaction:
         """The submissions that we added trace headers to, as they would be without them, by position."""
         self._results: list[Any] = []
         self._attempts: list[Attempt[Any]] = []
+        self._failure: NotDone | None = None
+        """The error with which the commit was rejected."""
         self._is_over = False
 
     def require_held(self, guard: Guard) -> None:
@@ -162,6 +164,7 @@ class Transaction:
         except (NotDone, Lost, RuntimeError) as error:
             for holding in fresh:
                 holding.is_completing = isinstance(error, Unknown)
+            self._failure = error if isinstance(error, NotDone) else None
             raise
 
     async def __aenter__(self) -> "Transaction":

@@ -172,7 +172,7 @@ class Adapter:
         conditions = [self.part_for(it) for it in commands if it["op"] == "require_absent"]
         changes = [self.part_for(it) for it in commands if it["op"] != "require_absent"]
         try:
-            self.run("txn", json.dumps({"if": self.guards + conditions, "then": changes}))
+            self.run("txn", text=json.dumps({"if": self.guards + conditions, "then": changes}))
         except Failed as error:
             raise Failed("lost") if str(error) == "unmet" and not conditions else error from None
 

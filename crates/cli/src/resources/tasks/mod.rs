@@ -28,6 +28,7 @@ mod worker;
 use atomix::collections::DistributedTaskQueue;
 use atomix::resource::encoding::Any;
 
+pub(crate) use self::steps::fail_permanently;
 use crate::args::Tasks;
 use crate::exit::{Exit, Result};
 

@@ -99,9 +99,12 @@ async fn call<T>(at: &At, request: impl AsyncFnOnce(AnyTasks, Index) -> Result<T
     reply.await?.ok_or_else(|| failure!(LockLost, "this attempt doesn't hold a task of {}", at.path))
 }
 
-/// Tells the worker not to retry the task, because that would only repeat the step's work.
-fn fail_permanently(error: String) -> Failure {
-    Report::Dead(error.clone()).write().err().unwrap_or_else(|| failure!("{error}"))
+/// Tells this process's worker, if it has one, not to retry the task, because that would only repeat a step's
+/// work.
+pub(crate) fn fail_permanently(error: String) -> Failure {
+    // The step's own error is the more useful one to print.
+    let _ = Report::Dead(error.clone()).write();
+    failure!("{error}")
 }
 
 /// Runs a step's command. Returns its exit code and as much of its output as any valid output can have.

@@ -5,7 +5,7 @@ mod input;
 
 use std::time::Duration;
 
-use atomix::{Atomix, Error, NotDone, ResourceError, Right, TransactionError};
+use atomix::{Atomix, Error, NotDone, QueueError, ResourceError, Right, TransactionError};
 use atomix_http::transactions::{Handles, NotOpened, Place, Plan, Report, attempt};
 use tokio::time::Instant;
 
@@ -13,6 +13,7 @@ use crate::args::Txn;
 use crate::client::{session, sizes};
 use crate::exit::{Exit, Failure, Result, changes, failure, note, try_write};
 use crate::output::durations::exact;
+use crate::resources::tasks::fail_permanently;
 
 /// The outcome of a transaction that either committed or had an unmet condition.
 pub(super) enum Outcome<'a> {
@@ -78,6 +79,11 @@ pub(super) async fn execute<'a>(atomix: &Atomix, plan: &'a Plan, timeout: Durati
         let Some(place) = error.part().and_then(|part| plan.place_of(part)) else {
             return Err(Error::from(error).into());
         };
+        if let Some(QueueError::Step(refusal)) = error.reason().and_then(|reason| reason.downcast_ref())
+            && refusal.is_permanent()
+        {
+            return Err(blame(place, &fail_permanently(refusal.to_string())));
+        }
         let failure = match error {
             TransactionError::Unmet(_) => return Ok(Outcome::Unmet(place)),
             TransactionError::Conflict(_) if begin.elapsed() < timeout => continue,
