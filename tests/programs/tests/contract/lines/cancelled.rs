@@ -11,11 +11,14 @@ const FIRST_SWEEPS: u64 = 2;
 const ROUNDS: u32 = 5;
 /// These calls ask the server to keep an outcome for ten minutes, which is longer than a round. The tests of
 /// the queue check that outcomes expire.
-const KEEPS_STATE: [&str; 4] = [
+const KEEPS_STATE: [&str; 7] = [
     "DistributedTaskQueue::submit_tracked",
     "DistributedTaskQueue::submit_and_wait",
     "DistributedTaskQueue::submit_and_wait (waiting)",
     "DistributedTaskQueue::submit_and_wait_with",
+    "DistributedTaskQueue::result",
+    "TaskFollower::next",
+    "Attempt::progress",
 ];
 
 #[test]

@@ -97,7 +97,7 @@ pub(super) fn task_results() -> Table {
             calls groups: tasks.groups(None).await?;
             calls status: tasks.status(old(tasks).await?).await?;
             calls history: tasks.history(old(tasks).await?).await?;
-            calls result: tasks.result::<Item>(completed(tasks, x).await?).await?;
+            calls result: tasks.result::<Item>(completed(tasks).await?).await?;
             calls skip_undo: tasks.skip_undo(old(tasks).await?).await?;
             calls has_undo_handler: tasks.has_undo_handler().await?;
             calls remove_undo_handler: tasks.remove_undo_handler().await?;
@@ -106,10 +106,10 @@ pub(super) fn task_results() -> Table {
             calls done_with: submitted_and_taken(tasks, x).await?.done_with(&x.value()).await?;
         }
         Attempt {
-            calls progress: taken(tasks).await?.attempt().progress(&x.value()).await?;
+            calls progress: taken(tasks).await?.attempt().progress(&Item::default()).await?;
         }
         TaskFollower {
-            calls next: tasks.follow(completed(tasks, x).await?).next().await?;
+            calls next: tasks.follow(completed(tasks).await?).next().await?;
         }
     })
 }
@@ -128,13 +128,14 @@ async fn submitted_and_taken(tasks: &Tasks, x: &Input) -> Step<TakenTask<Item>> 
     Ok(tasks.take().await?)
 }
 
-/// Completes a task with a result that the queue keeps, and returns the task's ID.
-async fn completed(tasks: &Tasks, x: &Input) -> Step<Index> {
+/// Completes a task with a result that the queue keeps, and returns the task's ID. The result is small,
+/// because results have their own size limit, as progress does.
+async fn completed(tasks: &Tasks) -> Step<Index> {
     let options = TaskOptions::new().priority(2).keep_result(Duration::from_secs(600));
-    tasks.submit_with(&x.value(), options).await?;
+    tasks.submit_with(&Item::default(), options).await?;
     let task = tasks.take().await?;
     let id = task.attempt().id();
-    task.done_with(&x.value()).await?;
+    task.done_with(&Item::default()).await?;
     Ok(id)
 }
 

@@ -85,7 +85,7 @@ fn a_tenant_runs_two_jobs_at_a_time_and_delays_no_other() {
         }
         // Wait until the sessions of the crashed workers have expired, because those may be offered the job.
         world.run_for(8 * SECOND);
-        let (backlog, waited) = world.complete("other tenant", 60 * SECOND, async |process| {
+        let (backlog, waited) = world.complete("tenant", 60 * SECOND, async |process| {
             let jobs = open(&process).await?;
             let (backlog, began) = (jobs.counts().await?.due, Instant::now());
             assert_eq!(
