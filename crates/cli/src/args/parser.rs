@@ -5,7 +5,7 @@
 
 use std::ffi::OsString;
 
-use clap::builder::Resettable;
+use clap::builder::{Resettable, StyledStr};
 use clap::{Command, CommandFactory};
 
 use super::{global, help, output};
@@ -36,11 +36,12 @@ fn complete(command: Command, path: &str, is_wanted: &dyn Fn(&str) -> bool) -> C
             complete(subcommand, path.trim_start(), is_wanted)
         });
     }
-    // The doc comment of a struct of arguments would otherwise replace the command's own description.
-    let (about, long_about) = (command.get_about().cloned(), command.get_long_about().cloned());
+    // The texts of a struct of arguments would otherwise replace the command's own.
+    let [about, long_about, after_help] =
+        [command.get_about(), command.get_long_about(), command.get_after_help()].map(Option::<&StyledStr>::cloned);
     let command = output::build_with_option(command, path);
-    let Some(about) = about else { return command };
-    command.about(about).long_about(long_about.map_or(Resettable::Reset, Resettable::Value))
+    let after_help = after_help.or_else(|| command.get_after_help().cloned());
+    command.about(Resettable::from(about)).long_about(Resettable::from(long_about)).after_help(Resettable::from(after_help))
 }
 
 #[cfg(test)]
@@ -50,6 +51,13 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         command_line().debug_assert();
+    }
+
+    #[test]
+    fn a_command_keeps_its_own_texts() {
+        let atomix = command_line();
+        let check = atomix.find_subcommand("config").and_then(|config| config.find_subcommand("check")).unwrap();
+        assert!(check.get_after_help().unwrap().to_string().contains("atomix config check"));
     }
 
     #[test]
