@@ -198,7 +198,7 @@ async fn audit(process: Process, ids: Vec<Index>) -> Result<Vec<bool>> {
 // Rule: L35, L36
 #[test]
 fn every_order_ends_shipped_or_refunded() {
-    simulate_known(&MARKS, 200, &[0], |world| {
+    simulate_known(&MARKS, 200, &[1], |world| {
         world.cluster(3);
         let books = world.service("providers", Books::default());
         let (first, second) = (books.clone(), books.clone());
