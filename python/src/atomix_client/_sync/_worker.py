@@ -221,7 +221,7 @@ class Worker(Generic[V]):
                 raise TypeError(_GENERATOR)
             result = _bridge.result_of(result)
             if result is not None and not undo:
-                attempt._result = result if attempt._holding.grant.get("keeps_result") else WITHHELD
+                attempt._result = result if attempt._holding.grant.get("keeps_result", True) else WITHHELD
         except Exception:
             # If the worker's own guard caused the failure, the task must not use up an attempt.
             self._check_guards()
