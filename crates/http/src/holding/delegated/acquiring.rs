@@ -158,12 +158,19 @@ impl Polling<'_> {
 
     async fn ask(&self, poll: Poll) -> Result<(Request, Reply)> {
         let wait = if poll.wait_ms == 0 { Wait::No } else { Wait::Forever };
-        let sent = self.send(Request::of(self.path, self.wanted, wait)?, poll).await;
-        let (request, reply) = match (sent, self.wanted.before_upgrade()) {
-            (Err(problem), Some(older)) if problem.code == Code::NeedsUpgrade => {
+        let (request, reply) = match self.wanted.before_upgrade() {
+            // Decide this before sending the request, because a rejected take may use up its key. Steps arrived
+            // in the same release as `Contend`.
+            Some(older) if !self.contact.client.can_contend().await? => {
                 self.send(Request::of(self.path, &older, wait)?, poll).await?
             }
-            (sent, _) => sent?,
+            // The cluster may enable the queue's operations slightly later than that feature.
+            older => match (self.send(Request::of(self.path, self.wanted, wait)?, poll).await, older) {
+                (Err(problem), Some(older)) if problem.code == Code::NeedsUpgrade => {
+                    self.send(Request::of(self.path, &older, wait)?, poll).await?
+                }
+                (sent, _) => sent?,
+            },
         };
         if let Answer::NotOpened(refusal) = &reply.answer
             && let ResourceError::WrongKind { found, .. } = open_error(refusal.clone(), "", "")

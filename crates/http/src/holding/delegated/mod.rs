@@ -212,6 +212,10 @@ impl SessionRequest {
             let (how, call) = (ending.code(), kinds::report(ending));
             match self.send(path, Action::End { name: name.clone(), number, how, call }).await {
                 Err(problem) => simpler = Some(ending.without_result(problem.code).ok_or(problem)?),
+                // Servers that don't know results reject one only when they apply it.
+                Ok(Answer::Refused(_)) if matches!(ending, Ending::Complete(_)) => {
+                    simpler = Some(Ending::Done)
+                }
                 answer => return answer,
             }
         }
