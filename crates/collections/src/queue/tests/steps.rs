@@ -69,8 +69,6 @@ fn l35_a_retry_skips_finished_steps_and_a_sleep_uses_no_attempt() {
     );
     assert!(!format!("{status:?}").contains("doubled") && poll(&mut result.as_mut()).is_pending());
     (0..4).for_each(|_| pass(SECOND));
-    assert!(poll(&mut result.as_mut()).is_pending());
-    loopback.advance(SECOND);
     assert_eq!((poll(&mut result.as_mut()), runs.get()), (Poll::Ready(Ok(11)), 1));
     assert!(matches!(&keys.lock().unwrap()[..], [first, second] if first == second && first.len() == 32));
     loopback.advance(HOUR);

@@ -188,6 +188,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
             if status.as_ref().is_some_and(|status| status.outcome.is_none()) {
                 // The queue notifies one caller with write permission, which then doesn't have to poll.
                 let _ = follower.queue.wait(&AwaitOutcome { task: id }, None).await;
+                // Read the status again without a pause.
+                follower.last = None;
             }
             while let Some(later) = follower.next().await? {
                 status = Some(later);
