@@ -45,8 +45,8 @@ def observer(server: Server, path: str) -> Observer:
 
 @pytest.fixture
 def launch(client: str, server: Server, observer: Observer, path: str) -> Iterator[Launch]:
-    if not ADAPTERS[client][0]:
-        pytest.skip("set RUST_ADAPTER, or let `python/check` build the server")
+    if not all(ADAPTERS[client]):
+        pytest.skip(f"set {client.upper()}_ADAPTER, or let `python/check` build the adapter")
     places = {"cluster": server.proxied_address, "url": server.proxied_url, "path": path, "binary": BINARY}
 
     def launch(*, timeout: int = WAIT, session_timeout: int = 5 * WAIT) -> Driver:

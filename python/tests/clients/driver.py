@@ -16,6 +16,7 @@ ADAPTERS = {
     "rust": [os.environ.get("RUST_ADAPTER", "")],
     "blocking": [sys.executable, "-m", "tests.clients.adapters.python", "blocking"],
     "asyncio": [sys.executable, "-m", "tests.clients.adapters.python", "asyncio"],
+    "typescript": ["node", os.environ.get("TYPESCRIPT_ADAPTER", "")],
     "shell": [sys.executable, "-S", "-m", "tests.clients.adapters.cli"],
 }
 """The command that starts each client's adapter."""

@@ -1,0 +1,531 @@
+// Generated from the server's OpenAPI description by `typescript/check generate`.
+
+export type Wire = components["schemas"];
+
+export interface components {
+  schemas: {
+    ClusterMember: {
+      address: string;
+      error: string | null;
+      kind: string;
+      next: string | null;
+      server: number;
+      status: components["schemas"]["ServerStatus"] | null;
+      zone: string | null;
+    };
+    ClusterStatus: {
+      cluster: string | null;
+      controls: boolean;
+      joint: boolean;
+      leader: number | null;
+      members: components["schemas"]["ClusterMember"][];
+      name: string | null;
+      term: number;
+    };
+    Code:
+      | "malformed"
+      | "unauthenticated"
+      | "forbidden"
+      | "foreign-origin"
+      | "no-route"
+      | "not-found"
+      | "wrong-method"
+      | "slow-body"
+      | "slow-head"
+      | "head-too-large"
+      | "refused"
+      | "wrong-kind"
+      | "fenced"
+      | "deleted"
+      | "unreadable"
+      | "held"
+      | "already-held"
+      | "lost"
+      | "session-ended"
+      | "condition-failed"
+      | "contended"
+      | "key-reused"
+      | "stale-number"
+      | "too-large"
+      | "unknown-host"
+      | "limit"
+      | "needs-upgrade"
+      | "unavailable"
+      | "outcome-unknown"
+      | "result-lost"
+      | "full";
+    Data: unknown;
+    Effect: "not-done" | "unknown" | "done";
+    ElectedLeader: {
+      data?: components["schemas"]["Data"] | null;
+      session: number;
+      token: number;
+    };
+    Element: {
+      key?: components["schemas"]["Data"] | null;
+      value: components["schemas"]["Data"];
+    };
+    ElementPage: {
+      entries: components["schemas"]["Element"][];
+      next: string | null;
+    };
+    Grant: {
+      attempt?: number | null;
+      data?: components["schemas"]["Data"] | null;
+      fence?: string | null;
+      grant: number;
+      group?: string | null;
+      headers?: {
+        [key: string]: string;
+      } | null;
+      idempotency_key?: string | null;
+      is_last_attempt?: boolean | null;
+      is_stopping?: boolean | null;
+      key?: string | null;
+      kind: components["schemas"]["GrantKind"];
+      member?: string | null;
+      path: string;
+      shard?: unknown;
+      shard_count?: number | null;
+      task?: components["schemas"]["TaskNumber"] | null;
+      task_text?: string | null;
+      token?: components["schemas"]["TaskNumber"] | null;
+      token_text?: string | null;
+      valid_for_ms: number;
+      waited_ms?: number | null;
+    };
+    GrantKind: "lock" | "permits" | "leadership" | "membership" | "item" | "task" | "shard-member" | "shard";
+    GroupMember: {
+      data: components["schemas"]["Data"];
+      id: string;
+      is_alive: boolean;
+    };
+    GroupMembers: {
+      members: components["schemas"]["GroupMember"][];
+    };
+    IdBlock: {
+      count: number;
+      first: components["schemas"]["TaskNumber"];
+      first_text: string;
+    };
+    ItemCounts: {
+      dead: number;
+      in_hand: number;
+      ready: number;
+    };
+    Lifetime: {
+      ttl_ms: number | null;
+    };
+    LossCause: "revoked" | "withdrawn";
+    Losses: {
+      lost: components["schemas"]["LostGrant"][];
+    };
+    LostGrant: {
+      cause: components["schemas"]["LossCause"];
+      grant: number;
+      idempotency_key?: string | null;
+      kind: components["schemas"]["GrantKind"];
+      path: string;
+    };
+    OpenedSession: {
+      cluster?: string | null;
+      number: number;
+      session: string;
+      ttl_ms: number;
+      valid_for_ms: number;
+    };
+    OwnedShards: {
+      lost: components["schemas"]["LostGrant"][];
+      shards: components["schemas"]["Grant"][];
+      state: components["schemas"]["ShardMemberState"];
+      version: string;
+    };
+    PermitCounts: {
+      available: number;
+      permits: number;
+    };
+    Problem: {
+      code: components["schemas"]["Code"];
+      detail: string;
+      effect: components["schemas"]["Effect"];
+      grant?: number;
+      reason?: components["schemas"]["Reason"];
+      retry_after_ms?: number;
+      status: number;
+      title: string;
+      unmet?: string;
+    };
+    RateDecision: {
+      permitted: boolean;
+      remaining: number;
+      retry_after_ms: number;
+    };
+    RateLimit: {
+      period_ms: number;
+      tasks: number;
+    };
+    Reason: "queue-full" | "other-parameters" | "key-used" | "credentials-unconfirmed" | "waiting-period";
+    Renewal: {
+      grants: components["schemas"]["Grant"][];
+      lost: components["schemas"]["LostGrant"][];
+      valid_for_ms: number;
+    };
+    Resized: {
+      previous: number;
+    };
+    ScheduleProgress: {
+      call_again_ms: number;
+      warnings: string[];
+    };
+    ServerStatus: {
+      age_ms: number;
+      applied_index: number;
+      commit_index: number;
+      counters: {
+        [key: string]: number;
+      };
+      full: boolean;
+      gauges: {
+        [key: string]: number;
+      };
+      lag: number | null;
+      leader: number | null;
+      notice: string;
+      ready: boolean;
+      role: string;
+      sessions: number;
+      term: number;
+      version: string | null;
+    };
+    ShardMemberState: "active" | "standby" | "left";
+    ShardOwner: {
+      data: components["schemas"]["Data"];
+      member: string;
+      session: number;
+      shard: unknown;
+      token: number;
+    };
+    SubmittedTask: {
+      id: components["schemas"]["TaskNumber"];
+      id_text?: string;
+      is_new: boolean;
+    };
+    Task: {
+      aborted?: boolean;
+      age_ms?: number | null;
+      attempts: number;
+      data: components["schemas"]["Data"];
+      delay_ms: number;
+      error?: string | null;
+      errors: components["schemas"]["TaskError"][];
+      group?: string | null;
+      headers: {
+        [key: string]: string;
+      };
+      id: components["schemas"]["TaskNumber"];
+      id_text?: string;
+      key?: string | null;
+      priority: number;
+      reason?: string | null;
+      running_ms?: number | null;
+      state: components["schemas"]["TaskState"];
+      tick_ms?: number | null;
+      unreadable: boolean;
+    };
+    TaskCounts: {
+      dead: number;
+      delayed: number;
+      due: number;
+      in_hand: number;
+      longest_wait_ms: number;
+      paused: boolean;
+      resumes_in_ms?: number | null;
+      unreadable: number;
+    };
+    TaskError: {
+      age_ms: number;
+      attempt: number;
+      reason: string;
+      text: string;
+    };
+    TaskNumber: number | string;
+    TaskOutcome: {
+      outcome: "pending" | "done" | "dead" | "removed";
+    };
+    TaskPage: {
+      next?: string | null;
+      tasks: components["schemas"]["Task"][];
+    };
+    TaskSettings: {
+      attempts?: number | null;
+      backoff_first_ms?: number | null;
+      backoff_longest_ms?: number | null;
+      capacity?: number | null;
+      patience_ms?: number | null;
+      rate_limit?: components["schemas"]["RateLimit"] | null;
+      time_limit_ms?: number | null;
+    };
+    TaskState: "waiting" | "in-hand" | "dead";
+    Transaction: {
+      if?: (
+        | {
+            key: unknown;
+            op: "map present";
+            path: string;
+          }
+        | {
+            key: unknown;
+            op: "map absent";
+            path: string;
+          }
+        | {
+            key: unknown;
+            op: "map equals";
+            path: string;
+            value: unknown;
+          }
+        | {
+            key: unknown;
+            op: "map version";
+            path: string;
+            version: number | string;
+          }
+        | {
+            op: "set present";
+            path: string;
+            value: unknown;
+          }
+        | {
+            op: "set absent";
+            path: string;
+            value: unknown;
+          }
+        | {
+            key: unknown;
+            op: "multimap present";
+            path: string;
+            value: unknown;
+          }
+        | {
+            key: unknown;
+            op: "multimap absent";
+            path: string;
+            value: unknown;
+          }
+        | {
+            op: "value absent";
+            path: string;
+          }
+        | {
+            op: "value equals";
+            path: string;
+            value: unknown;
+          }
+        | {
+            op: "value version";
+            path: string;
+            version: number | string;
+          }
+        | {
+            op: "long equals";
+            path: string;
+            value: number | string;
+          }
+        | {
+            op: "lock held";
+            path: string;
+            token: number | string;
+          }
+        | {
+            op: "election held";
+            path: string;
+            token: number | string;
+          }
+        | {
+            op: "shards held";
+            path: string;
+            token: number | string;
+          }
+        | {
+            op: "tasks held";
+            path: string;
+            token: number | string;
+          }
+      )[];
+      read?: (
+        | {
+            key: unknown;
+            op: "map get";
+            path: string;
+          }
+        | {
+            op: "map list";
+            path: string;
+            prefix?: string;
+          }
+        | {
+            op: "set contains";
+            path: string;
+            value: unknown;
+          }
+        | {
+            op: "set list";
+            path: string;
+          }
+        | {
+            key: unknown;
+            op: "multimap get";
+            path: string;
+          }
+        | {
+            key: unknown;
+            op: "multimap contains";
+            path: string;
+            value: unknown;
+          }
+        | {
+            op: "value get";
+            path: string;
+          }
+        | {
+            op: "long get";
+            path: string;
+          }
+        | {
+            op: "queue peek";
+            path: string;
+          }
+        | {
+            op: "queue length";
+            path: string;
+          }
+      )[];
+      then?: (
+        | {
+            keep_ttl?: boolean;
+            key: unknown;
+            op: "map put";
+            path: string;
+            ttl?: string;
+            value: unknown;
+          }
+        | {
+            key: unknown;
+            op: "map remove";
+            path: string;
+          }
+        | {
+            op: "map clear";
+            path: string;
+          }
+        | {
+            op: "set add";
+            path: string;
+            renew?: boolean;
+            ttl?: string;
+            value: unknown;
+          }
+        | {
+            op: "set remove";
+            path: string;
+            value: unknown;
+          }
+        | {
+            op: "set clear";
+            path: string;
+          }
+        | {
+            key: unknown;
+            op: "multimap put";
+            path: string;
+            renew?: boolean;
+            ttl?: string;
+            value: unknown;
+          }
+        | {
+            key: unknown;
+            op: "multimap remove";
+            path: string;
+            value: unknown;
+          }
+        | {
+            op: "multimap clear";
+            path: string;
+          }
+        | {
+            keep_ttl?: boolean;
+            op: "value set";
+            path: string;
+            ttl?: string;
+            value: unknown;
+          }
+        | {
+            op: "value clear";
+            path: string;
+          }
+        | {
+            op: "long set";
+            path: string;
+            value: number | string;
+          }
+        | {
+            op: "long add";
+            path: string;
+            value: number | string;
+          }
+        | {
+            op: "queue push";
+            path: string;
+            value: unknown;
+          }
+        | {
+            op: "queue pop";
+            path: string;
+          }
+        | {
+            op: "topic publish";
+            path: string;
+            value: unknown;
+          }
+        | {
+            delay?: string;
+            group?: string;
+            headers?: {
+              [key: string]: string;
+            };
+            key?: string;
+            op: "tasks submit";
+            path: string;
+            priority?: number | string;
+            rerun?: boolean;
+            value: unknown;
+          }
+        | {
+            id?: number | string;
+            key?: string;
+            op: "tasks cancel";
+            path: string;
+          }
+        | {
+            op: "tasks done";
+            path: string;
+            token: number | string;
+          }
+      )[];
+    };
+    TransactionResult: {
+      done: boolean;
+      read: components["schemas"]["Data"][] | null;
+      then: components["schemas"]["Data"][];
+      version: number | null;
+    };
+    Written: {
+      version: number;
+    };
+  };
+  responses: never;
+  parameters: never;
+  requestBodies: never;
+  headers: never;
+  pathItems: never;
+}
