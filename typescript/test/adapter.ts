@@ -17,8 +17,10 @@ interface Settings {
 }
 
 type Command = Record<"op" | "key" | "value" | "note" | "task" | "message" | "name" | "result", string> &
-  Record<"after" | "from" | "to", string> &
-  Record<"concurrency" | "permits" | "shards" | "max_bytes", number> &
+  Record<"after" | "from" | "to" | "id", string> & { undo?: boolean } & Record<
+    "concurrency" | "permits" | "shards" | "max_bytes" | "seconds",
+    number
+  > &
   Record<"requests" | "tokens" | "estimated" | "actual", number>;
 type Send = (result: unknown) => void;
 
@@ -27,6 +29,7 @@ interface Context {
   guard?: atomix.Guard;
   attempt?: atomix.Attempt<string>;
   shard?: atomix.Shard;
+  step?: atomix.Step<unknown>;
 }
 
 const settings = JSON.parse(process.argv[2] ?? "") as Settings;
@@ -52,23 +55,23 @@ const withNote = (note: string) => (user?: z.infer<typeof User>) => ({
   notes: [...(user?.notes ?? []), note],
 });
 
-/** Opens a scope and runs its commands. Returns how the runner wants it to end. */
+/** Opens a scope and runs its commands. Returns the command that has ended it, unless `run` did. */
 async function openScope(
   greeting: object,
   run: (command: Command, send: Send) => Promise<object | "stop">,
-): Promise<string> {
+): Promise<Command | undefined> {
   const socket = connect({ host, port: Number(port), noDelay: true });
   const write = (message: object) => socket.write(JSON.stringify(message) + "\n");
   try {
     write(greeting);
     for await (const line of createInterface(socket)) {
       const command = JSON.parse(line) as Command;
-      if (command.op === "return") return command.result;
+      if (command.op === "return") return command;
       const reply = await run(command, (ok) => write({ ok }));
       if (reply === "stop") break;
       write(reply);
     }
-    return "done";
+    return undefined;
   } finally {
     socket.end();
   }
@@ -84,20 +87,33 @@ async function aborted(signal: AbortSignal): Promise<void> {
   if (!signal.aborted) await once(signal, "abort");
 }
 
-function serve(greeting: object, context: Context = {}): Promise<string> {
-  return openScope(greeting, async (command, send) => {
-    if (command.op === "await_loss" && context.guard) {
-      await aborted(context.guard.signal);
-      context.guard.check();
+/** Runs a scope, and returns or throws what the runner wants. */
+async function serve(greeting: object, context: Context = {}): Promise<unknown> {
+  const { guard, attempt, shard } = context;
+  const ending = await openScope(greeting, async (command, send) => {
+    const { op, name } = command;
+    if (op === "await_loss" && guard) {
+      await aborted(guard.signal);
+      guard.check();
     }
-    if (command.op === "await_stop" && context.shard)
-      return aborted(context.shard.stopping).then(() => "stop");
+    if (op === "await_stop" && shard) return aborted(shard.stopping).then(() => "stop");
+    if (op === "sleep" && attempt)
+      return attempt.sleep(name, command.seconds * 1000).then(() => ({ ok: null }));
+    if (op === "step" && attempt) {
+      return {
+        ok: await attempt.step(name, (step) => serve({ scope: "step", key: step.key }, { ...context, step })),
+      };
+    }
     try {
       return { ok: (await call(command, send, context)) ?? null };
     } catch (error) {
       return { error: nameOf(error), text: String(error) };
     }
   });
+  if (ending?.result === "fail") throw new Error("the scenario says so");
+  if (ending?.result === "dead") throw new atomix.Dead("the scenario says so");
+  if (ending?.result === "postpone") throw new atomix.Postpone("the scenario says so", { after: 1 });
+  return ending?.value ?? undefined;
 }
 
 async function call(command: Command, send: Send, context: Context): Promise<unknown> {
@@ -121,7 +137,11 @@ async function call(command: Command, send: Send, context: Context): Promise<unk
         .lock(`${path}/lock`)
         .run((guard) => serve({ scope: "lock", token: Number(guard.token) }, { ...context, guard })));
     case "work":
-      return tasks.work(handle, { concurrency: command.concurrency });
+      return tasks.work(handle, { concurrency: command.concurrency, undo: command.undo ? undo : undefined });
+    case "progress":
+      return context.attempt?.progress(command.value);
+    case "result":
+      return tasks.result(command.id);
     case "join":
       return client
         .shards(`${path}/shards`, command.shards)
@@ -135,6 +155,7 @@ async function call(command: Command, send: Send, context: Context): Promise<unk
     case "view":
     case "subscribe":
     case "follow":
+    case "follow_task":
       return stream(command, send);
     default:
       return callResource(command, context);
@@ -186,7 +207,7 @@ async function callResource(command: Command, context: Context): Promise<unknown
   }
 }
 
-async function stream({ op, after }: Command, send: Send): Promise<void> {
+async function stream({ op, after, id }: Command, send: Send): Promise<void> {
   if (op === "watch") {
     for await (const event of await map.watch()) {
       if (event.type === "synced") send(["synced"]);
@@ -199,6 +220,9 @@ async function stream({ op, after }: Command, send: Send): Promise<void> {
     const messages = await topic.subscribe({ onGap: () => send(["gap"]) });
     send(["subscribed"]);
     for await (const message of messages) send(["message", message]);
+  } else if (id) {
+    for await (const { outcome = "pending", progress = null } of await tasks.follow(id))
+      send([outcome, progress]);
   } else {
     const items = await journal.follow(after);
     send(["following"]);
@@ -206,17 +230,20 @@ async function stream({ op, after }: Command, send: Send): Promise<void> {
   }
 }
 
-async function handle(attempt: atomix.Attempt<string>): Promise<void> {
-  const result = await serve(
-    { scope: "task", task: attempt.data, attempt: attempt.number },
-    { guard: attempt, attempt },
-  );
-  if (result === "fail") throw new Error("the scenario says so");
-  if (result === "dead") throw new atomix.Dead("the scenario says so");
-  if (result === "postpone") throw new atomix.Postpone("the scenario says so", { after: 1 });
+function handle(attempt: atomix.Attempt<string>): Promise<unknown> {
+  return serve({ scope: "task", task: attempt.data, attempt: attempt.number }, { guard: attempt, attempt });
 }
 
-function own(shard: atomix.Shard): Promise<string> {
+function undo(attempt: atomix.Attempt<string>, history: atomix.History): Promise<unknown> {
+  const names = history.steps.filter(({ isSleep }) => !isSleep).map(({ name }) => name);
+  const steps = Object.fromEntries(names.map((name) => [name, history.output(name) ?? null]));
+  return serve(
+    { scope: "undo", task: attempt.data, outcome: history.outcome, steps },
+    { guard: attempt, attempt },
+  );
+}
+
+function own(shard: atomix.Shard): Promise<unknown> {
   return serve({ scope: "shard", shard: shard.id, token: Number(shard.token) }, { guard: shard, shard });
 }
 
@@ -226,10 +253,10 @@ async function transact(
   page?: atomix.Page<string>,
 ): Promise<void> {
   const greeting = { scope: "transaction", values: page?.items.map((item) => item.value) };
-  const result = await openScope(greeting, async (command) => ({
+  const ending = await openScope(greeting, async (command) => ({
     ok: (await callWithin(transaction, command, context)) ?? null,
   }));
-  if (result !== "done") throw new atomix.NotDone("the scenario says so");
+  if (ending?.result !== "done") throw new atomix.NotDone("the scenario says so");
 }
 
 async function callWithin(
@@ -244,7 +271,8 @@ async function callWithin(
   else if (op === "update") await users.within(transaction).update(key, withNote(command.note));
   else if (op === "submit") tasks.within(transaction).submit(command.task);
   else if (op === "require_absent") map.within(transaction).requireAbsent(key);
-  else if (op === "complete" && context.attempt) context.attempt.within(transaction).done();
+  else if (op === "complete" && context.attempt) context.attempt.within(transaction).done(value);
+  else if (op === "finish_step" && context.step) context.step.within(transaction).done(value);
   else if (op === "put_outside") await map.put(key, value);
   else if (op === "append") journal.within(transaction).append(value);
   else if (op === "advance")

@@ -57,6 +57,7 @@ const SERVERS: &[(&str, &str)] = &[
     ("kills", "xtask killpoints --points 30"),
     ("etcd", "xtask etcd faults --seconds 15"),
     ("schema", "xtask schema --seed 1"),
+    ("node tests", "xtask typescript --tests"),
     ("powercuts", "xtask powercut --cuts 40"),
     ("full disks", "xtask full-disk --rounds 1"),
     ("old users", "xtask released programs"),
@@ -70,6 +71,7 @@ const CONCURRENT_STEPS: usize = 3;
 /// The steps whose results do not depend on time, and that need the build or the tools in the target directory.
 const BACKGROUND: &[(&str, &str)] = &[
     ("javascript", "xtask javascript"),
+    ("typescript", "xtask typescript"),
     ("python", "xtask python"),
     // `cargo xtask sim` would optimise, which takes longer than these seeds.
     ("sim", "run --quiet --package product-tasks -- sim --seeds 100..130"),

@@ -1,5 +1,5 @@
 //! `cargo xtask dist`: builds a tarball, a Debian package and Python wheels of `atomix` for this machine's
-//! platform.
+//! platform, and the npm package of the TypeScript client.
 //!
 //! The task arranges all files as they would be installed under `/usr/local`. `tar` archives that directory,
 //! and `cargo deb` picks up the same files using the list in `crates/cli/Cargo.toml`. The server's wheel
@@ -16,8 +16,8 @@ use std::process::Command;
 use cargo_metadata::{Metadata, MetadataCommand};
 
 use crate::command::{cargo, output, pass, words};
-use crate::python;
 use crate::task::{Context as _, End, Result, root};
+use crate::{python, typescript};
 
 /// The package and the features of the binary.
 const BINARY: &str = "--locked --package atomix-cli --features etcd";
@@ -79,11 +79,22 @@ pub(crate) fn run(Arguments { profile, maintainer }: &Arguments) -> Result<End> 
     deb.args(maintainer.iter().flat_map(|name| ["--maintainer", name]));
     pass(deb.args((profile == "dev").then_some("--fast")))?;
 
-    if !python::is_installed() {
-        return Ok(End::Skipped("only the wheels: they need Python 3.10 or later, with venv".into()));
+    let mut missing = Vec::new();
+    if typescript::is_installed() {
+        typescript::check(&["pack", &packages.to_string_lossy()])?;
+    } else {
+        missing.push("the npm package, which needs Node.js 20 or later and npm");
     }
-    pass(Command::new(root().join("python/server/build")).arg(&prefix).arg(&packages))?;
-    Ok(End::Passed)
+    if python::is_installed() {
+        pass(Command::new(root().join("python/server/build")).arg(&prefix).arg(&packages))?;
+    } else {
+        missing.push("the wheels, which need Python 3.10 or later, with venv");
+    }
+    Ok(if missing.is_empty() {
+        End::Passed
+    } else {
+        End::Skipped(format!("only {}", missing.join(", and ")))
+    })
 }
 
 /// Makes `prefix` a folder with all files of an installation.

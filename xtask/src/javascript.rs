@@ -1,5 +1,4 @@
-//! `cargo xtask javascript`: checks the types, lints and formatting of the dashboard, the BullMQ benchmark,
-//! and the example in the HTTP guide.
+//! `cargo xtask javascript`: checks the types, lints and formatting of the dashboard and the BullMQ benchmark.
 //!
 //! The tools run on a copy in the target directory, so they leave no files in the source tree.
 
@@ -12,10 +11,7 @@ use crate::copy;
 use crate::metadata::target_directory;
 use crate::task::{End, Result, root};
 
-/// The package that has the types of Node.js. The guide's example is checked as one of its sources.
-const NODE_PACKAGE: &str = "xtask/bullmq";
-const PACKAGES: [&str; 2] = ["crates/http/dashboard", NODE_PACKAGE];
-const GUIDE: &str = "docs/guide/http.md";
+const PACKAGES: [&str; 2] = ["crates/http/dashboard", "xtask/bullmq"];
 const SETTINGS: [&str; 4] = ["package.json", "package-lock.json", "tsconfig.json", "biome.json"];
 
 pub(crate) fn run() -> Result<End> {
@@ -31,12 +27,7 @@ pub(crate) fn run() -> Result<End> {
 }
 
 fn check(source: &Path, folder: &Path) -> Result<bool> {
-    let mut files = copy::read(&source.join("src"))?;
-    if source.ends_with(NODE_PACKAGE) {
-        // The name must end in `.js`, because `biome.json` skips other files.
-        files.insert(format!("{GUIDE}.js"), guide_example()?.into_bytes());
-    }
-    copy::write(&folder.join("src"), &files)?;
+    copy::write(&folder.join("src"), &copy::read(&source.join("src"))?)?;
     for name in SETTINGS {
         fs::copy(source.join(name), folder.join(name))?;
     }
@@ -47,13 +38,4 @@ fn check(source: &Path, folder: &Path) -> Result<bool> {
         println!("javascript: to fix the format, run `npm ci && npm run fix` in {}", source.display());
     }
     Ok(has_passed)
-}
-
-/// Returns the `js` blocks of the HTTP guide, joined into one program.
-fn guide_example() -> Result<String> {
-    let page = fs::read_to_string(root().join(GUIDE))?;
-    let blocks: Vec<&str> =
-        page.split("```js\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
-    ensure!(!blocks.is_empty(), "{GUIDE} has no `js` block");
-    Ok(blocks.join("\n"))
 }

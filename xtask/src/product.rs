@@ -37,7 +37,7 @@ pub const TASKS: [(&str, &str); 12] = [
     ("examples", "Run the example crates"),
     (
         "manual",
-        "Run the commands in the README and the manual, and check their links (needs curl, openssl and Node.js)",
+        "Run the commands in the README and the manual, and check their links (needs curl and openssl)",
     ),
     ("schema", "Compare the replies of the HTTP API with its description (needs schemathesis)"),
 ];

@@ -36,7 +36,7 @@ export interface Request {
 export function targetOf({ route, query = {} }: Request, wait: number): string {
   let target = `/v1/${encodeURIComponent(route).replaceAll("%2F", "/")}?tagged=true`;
   for (const [name, value] of Object.entries(query)) {
-    if (value !== undefined) target += `&${name}=${encodeURIComponent(value)}`;
+    if (value !== undefined) target += `&${name}=${encodeURIComponent(String(value))}`;
   }
   return wait > 0 ? `${target}&wait_ms=${wait}` : target;
 }

@@ -11,6 +11,7 @@ import type { Json } from "../values/tagged.js";
 export class Watch<T> implements AsyncIterableIterator<T, undefined>, AsyncDisposable {
   readonly #source: { close(): void };
   readonly #items: AsyncIterator<T, void>;
+  #isClosed = false;
 
   /** @internal */
   constructor(source: { close(): void }, items: AsyncIterator<T, void>) {
@@ -21,7 +22,7 @@ export class Watch<T> implements AsyncIterableIterator<T, undefined>, AsyncDispo
   async next(): Promise<IteratorResult<T, undefined>> {
     try {
       const next = await this.#items.next();
-      if (!next.done) return next;
+      if (!next.done && !this.#isClosed) return next;
     } catch (error) {
       this.close();
       if (!(error instanceof Closed)) throw error;
@@ -36,6 +37,7 @@ export class Watch<T> implements AsyncIterableIterator<T, undefined>, AsyncDispo
 
   /** Ends the loop that reads this watch. */
   close(): void {
+    this.#isClosed = true;
     this.#source.close();
   }
 

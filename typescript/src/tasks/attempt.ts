@@ -37,7 +37,7 @@ export function resultOf<R>(
 export class Attempt<T, R = unknown, P = unknown> extends Guard {
   /** What was submitted. */
   readonly data: T;
-  /** Aborts when the worker begins to shut down. A long handler can then save its progress and `Postpone`. */
+  /** Aborts when the worker begins to shut down. If it ends your handler, no attempt is used up. */
   readonly stopping: AbortSignal;
   readonly #link: Link;
   readonly #codecs: Codecs<T, R, P>;

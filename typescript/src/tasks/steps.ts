@@ -72,7 +72,11 @@ export class Steps {
   }
 
   async progress(body: Json): Promise<void> {
-    await this.#send("PUT", "progress", { body });
+    const { writes } = this.holding;
+    // If the handler doesn't await this, the report of its result must not overtake it.
+    const sending = this.#send("PUT", "progress", { body });
+    writes.add(sending);
+    await sending.finally(() => writes.delete(sending));
   }
 
   get #token(): string {

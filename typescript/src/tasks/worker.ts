@@ -176,7 +176,8 @@ export class Worker<T, R, P> {
     try {
       if (holding.isEnded) {
         result = "done";
-      } else if (holding.isCompleting || (holding.loss() && ending.route !== "done")) {
+      } else if (holding.isCompleting || holding.loss()) {
+        // A handler that returns after a loss may only have noticed its signal, so that isn't a success.
         // If a transaction did complete the task, releasing it has no effect. Otherwise, it prevents a late commit.
         result = "lost";
         await this.link.grants.release(holding);
@@ -218,7 +219,12 @@ export class Worker<T, R, P> {
       if (steps.verdict) throw steps.verdict;
       return { result: "done", route: "done", body: undo ? undefined : resultOf(codecs.result, value) };
     } catch (thrown) {
-      const error = steps.verdict ?? thrown;
+      // A handler that gives up because of `attempt.stopping` hasn't failed.
+      const isStop =
+        stopping.aborted && [thrown, (thrown as Error | undefined)?.cause].includes(stopping.reason);
+      const postponement =
+        isStop && !holding.isSpent ? new Postpone("its worker stopped", { after: 0 }) : undefined;
+      const error = steps.verdict ?? postponement ?? thrown;
       const ending = endingOf(error, holding, hasBegun);
       const loss = holding.loss();
       const isExpected = [Retry, Dead, Undecodable, Lost].some((kind) => error instanceof kind);

@@ -1,4 +1,4 @@
-//! Runs a script from `python/tools` with this checkout's Python client, and exchanges lines of JSON with it.
+//! Runs a script that uses this checkout's Python or TypeScript client, and exchanges lines of JSON with it.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -15,6 +15,7 @@ pub(super) struct Script {
 }
 
 impl Script {
+    /// Starts a script from `python/tools`.
     pub(super) fn start(
         python: &Path,
         name: &str,
@@ -25,14 +26,27 @@ impl Script {
         let mut command = Command::new(python);
         command.args(["-B", "-m", &format!("tools.{name}"), argument]).envs(variables.iter().cloned());
         command.env("PYTHONPATH", std::env::join_paths([package.join("src"), package])?);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
-        let mut process = command.spawn().context(python.display())?;
+        Self::spawn(&mut command).context(python.display())
+    }
+
+    /// Builds the TypeScript package, and starts a script from `typescript/tools`.
+    #[cfg(feature = "others")]
+    pub(super) async fn start_node(name: &str, argument: &str, variables: &[(&str, String)]) -> Result<Self> {
+        let mut build = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../typescript/check"));
+        let built = build.arg("build").stdout(Stdio::piped()).spawn()?.wait_with_output().await?;
+        ensure!(built.status.success(), "can't build the TypeScript package, which needs Node.js and npm");
+        let script = format!("{}/build/tools/{name}.js", String::from_utf8(built.stdout)?.trim());
+        Self::spawn(Command::new("node").arg(script).arg(argument).envs(variables.iter().cloned()))
+    }
+
+    fn spawn(command: &mut Command) -> Result<Self> {
+        let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
         let lines = BufReader::new(process.stdout.take().ok_or("the script has no output")?).lines();
         Ok(Script { process, lines })
     }
 
     pub(super) async fn read<T: DeserializeOwned>(&mut self) -> Result<T> {
-        let line = self.lines.next_line().await?.ok_or("the Python script has failed")?;
+        let line = self.lines.next_line().await?.ok_or("the script has failed")?;
         Ok(serde_json::from_str(&line)?)
     }
 
@@ -48,7 +62,7 @@ impl Script {
 
     /// Closes the script's input, and waits for it to exit.
     pub(super) async fn finish(mut self) -> Result<()> {
-        ensure!(self.process.wait().await?.success(), "the Python script has failed");
+        ensure!(self.process.wait().await?.success(), "the script has failed");
         Ok(())
     }
 }

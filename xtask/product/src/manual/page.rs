@@ -130,10 +130,10 @@ impl Block {
             "sh" => Language::Shell,
             "rust" if tags.contains(&"ignore") => Language::IgnoredRust,
             "rust" => Language::Rust,
-            "text" | "toml" | "yaml" | "json" | "js" | "nginx" | "python" | "sql" => Language::Data,
+            "text" | "toml" | "yaml" | "json" | "ts" | "nginx" | "python" | "sql" => Language::Data,
             // Commands under another name, such as `bash`, would never run.
             _ => bail!(
-                "the language of a block must be sh, rust, python, js, text, toml, yaml, json, sql or nginx"
+                "the language of a block must be sh, rust, python, ts, text, toml, yaml, json, sql or nginx"
             ),
         };
         match (language, &treatment) {

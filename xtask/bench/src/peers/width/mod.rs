@@ -2,7 +2,7 @@
 //! costs that grow faster than the work, and interfaces that cost far more than the one below them.
 //!
 //! To add an operation, give it a row in `work.rs`, its state in `fixture.rs`, and a case in each interface
-//! that has it. The Python cases are in `python/tools/width.py`.
+//! that has it. The other languages' cases are in `python/tools/width.py` and `typescript/tools/width.ts`.
 
 mod etcd;
 mod fixture;
@@ -110,6 +110,7 @@ struct Target<'a> {
     rust: Atomix,
     http: http::Gateway,
     python: Script,
+    typescript: Script,
     shell: shell::Shell,
     etcd: String,
     cluster: Cluster<'a>,
@@ -137,10 +138,13 @@ impl<'a> Target<'a> {
         let address = cluster.http_addresses().swap_remove(leader);
         let mut python = Script::start(&options.python, "width", &address, &variables)?;
         python.read::<String>().await.context("run `pip install h11 httptools`, or pass --python")?;
+        let mut typescript = Box::pin(Script::start_node("width", &address, &variables)).await?;
+        typescript.read::<String>().await?;
         Ok(Target {
             rust: client::atomix::builder(is_secure).connect(addresses).await?,
             http: http::Gateway { address, is_secure },
             python,
+            typescript,
             shell: shell::Shell { program: std::fs::canonicalize(&system.program)?, variables, folder },
             etcd: cluster.etcd_address(leader),
             cluster,
@@ -153,8 +157,10 @@ impl<'a> Target<'a> {
         let fixture = timeout(OPERATION_TIMEOUT, Fixture::new(&operator, work)).await.context("setup")??;
         let rust = rust::measure(&self.rust, work).await.context("Rust")?;
         let http = Box::pin(self.http.measure(work)).await.context("HTTP")?;
-        // The script reports the latency of every call, including the first.
-        let python: Option<Vec<f64>> = self.python.ask(work).await?;
+        // A script reports the latency of every call, including the first.
+        let typical = |millis: Option<Vec<f64>>| millis.map(|millis| median(&millis[1..]));
+        let python = typical(self.python.ask(work).await.context("Python")?);
+        let typescript = typical(self.typescript.ask(work).await.context("TypeScript")?);
         let shell = Box::pin(self.shell.measure(work)).await.context("command line")?;
         let etcd = if self.http.is_secure {
             Box::pin(etcd::measure::<true>(&self.etcd, work)).await
@@ -166,7 +172,7 @@ impl<'a> Target<'a> {
         operator.delete_forced(&work.path).await?;
         operator.close().await?;
         self.cluster.check()?;
-        Ok([rust, http, python.map(|millis| median(&millis[1..])), shell, etcd.context("etcd gateway")?])
+        Ok([rust, http, python, typescript, shell, etcd.context("etcd gateway")?])
     }
 }
 

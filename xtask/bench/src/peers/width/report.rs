@@ -3,9 +3,10 @@
 use super::work::{Latency, Size};
 use crate::measure::text::{self, figure};
 
-pub(super) const INTERFACES: [&str; 5] = ["Rust", "HTTP", "Python", "Command line", "etcd gateway"];
+pub(super) const INTERFACES: [&str; 6] =
+    ["Rust", "HTTP", "Python", "TypeScript", "Command line", "etcd gateway"];
 /// Each interface, and the one that it is built on.
-const LAYERS: [(usize, usize); 4] = [(1, 0), (2, 1), (3, 0), (4, 0)];
+const LAYERS: [(usize, usize); 5] = [(1, 0), (2, 1), (3, 1), (4, 0), (5, 0)];
 /// The length of each list of ratios.
 const LARGEST: usize = 4;
 
@@ -100,7 +101,7 @@ mod tests {
     fn growth_is_relative_to_the_work_and_an_interface_to_the_one_below_it() {
         let row = |name, size| {
             let line = |(number, rust): (usize, f64)| {
-                let plain = [Some(rust), Some(rust * 2.0), Some(rust * 6.0), None, None];
+                let plain = [Some(rust), Some(rust * 2.0), Some(rust * 6.0), None, None, None];
                 Line { name, size, number, plain, secure: plain }
             };
             Vec::from([(10, 1.0), (100, 40.0)].map(line))

@@ -135,7 +135,7 @@ pub(super) const ROWS: &[(&str, Operation, Size)] = &[
     ("shard owner", Operation::ShardOwner, Size::Stored("shards", [16, 1_000])),
 ];
 
-/// One operation at one size. The Python script receives it as JSON.
+/// One operation at one size. The scripts receive it as JSON.
 #[derive(Serialize)]
 pub(super) struct Work {
     pub(super) operation: Operation,
