@@ -139,7 +139,9 @@ export class Link {
         if (write.isInDoubt) {
           const message = `${name} may have taken effect: ${messageOf(error).replace(`${name}: `, "")}`;
           let retried: Promise<T> | undefined;
-          throw new Unknown(message, { code, cause: error }, () => (retried ??= send([])));
+          // Our own error would claim that nothing was done.
+          const cause = error instanceof AtomixError ? undefined : error;
+          throw new Unknown(message, { code, cause }, () => (retried ??= send([])));
         }
         write.settle();
         if (code !== "fenced" || fences.length === 0) throw error;

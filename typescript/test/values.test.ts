@@ -31,7 +31,8 @@ test("a value is read back as it was written", PATIENT, async () => {
     assert.deepEqual(await atomix.transact((transaction) => map.within(transaction).get(at)), value);
   }
   await map.clear();
-  const keys = [7, "7", "a+b &c=%", 2n ** 60n, new Uint8Array([1]), ["a", 1]];
+  const keys = [7, "7", "a+b &c=%", 2n ** 60n, ["a", 1]];
+  await assert.rejects(map.put([new Uint8Array([1])], 0), TypeError);
   for (const [at, key] of keys.entries()) await map.put(key, at);
   const found = [];
   for await (const [key, at] of map.entries()) found[at as number] = key;

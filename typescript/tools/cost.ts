@@ -81,8 +81,8 @@ console.log("| Median µs of CPU time, client + server | ioredis and BullMQ | Ty
 console.log("|---|--:|--:|--:|");
 for (const [call, name] of Object.entries(ROWS)) {
   const columns = pairs.map((): Cost[] => []);
-  // The first round lets Node.js compile the code.
-  for (let round = 0; round <= rounds; round++) {
+  // Two extra rounds let Node.js compile the code.
+  for (let round = -1; round <= rounds; round++) {
     for (const [at, [client, server]] of pairs.entries()) {
       const cost = await measure(client, server, call);
       if (round > 0) columns[at]?.push(cost);

@@ -125,9 +125,15 @@ export class Feed {
         this.isConnected = false;
         reply.message.destroy();
       };
-      const timer = setTimeout(giveUp, this.isConnected ? SILENCE : SUSPENSION);
+      // If the event loop was blocked, data may have arrived, so let the loop read it first.
+      let verdict: NodeJS.Immediate | undefined;
+      const timer = setTimeout(
+        () => (verdict = setImmediate(giveUp)),
+        this.isConnected ? SILENCE : SUSPENSION,
+      );
       const chunk = await chunks.next().catch(() => undefined);
       clearTimeout(timer);
+      clearImmediate(verdict);
       if (chunk?.value === undefined) return;
       parser.feed(chunk.value);
       for (const { event: name = "message", data: text, id } of parsed.splice(0)) {

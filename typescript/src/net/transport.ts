@@ -12,7 +12,7 @@ import type { Settings } from "./settings.js";
 export const ATTEMPT_TIME = 2000;
 /** The longest that a server holds one long poll. */
 export const POLL_TIME = 10_000;
-/** The most attempts in flight for each HTTP method, apart from long polls and renewals. */
+/** The most attempts in flight for each of reads, writes and the client's own requests. Waits don't count. */
 const CONNECTIONS = 64;
 /** By default, a server rejects a longer path and query. */
 const TARGET_BYTES = 64 * 1024;
@@ -71,11 +71,10 @@ export class Transport {
     const causes = new Map<string, string>();
     let endpoint = request.endpoint;
     let rejections = 0;
+    const kind = request.write ? "writes" : request.isBackground ? "own" : "reads";
     for (let failures = 1; now() < deadline; failures++) {
       const isLimited = !request.wait && !request.route.startsWith("sessions");
-      const leave = isLimited
-        ? await this.#connections.take(request.method, deadline, request.signals)
-        : null;
+      const leave = isLimited ? await this.#connections.take(kind, deadline, request.signals) : null;
       if (leave === undefined) break;
       let outcome;
       try {

@@ -1,7 +1,7 @@
 import { Undecodable } from "../errors.js";
 import type { CallOptions, Link } from "../link.js";
 import { ignore } from "../time.js";
-import { Codec, type Schema } from "../values/codec.js";
+import { Codec, KeyCodec, type Schema } from "../values/codec.js";
 import { Cell, CellWithin, type Change, type TtlOptions, type Versioned, type WriteOptions } from "./cell.js";
 import { Handle } from "./handle.js";
 import { type Transaction, Within } from "./transaction.js";
@@ -36,7 +36,7 @@ export class SharedMap<V, K = string> extends Handle {
   /** @internal */
   constructor(link: Link, path: string, values?: Schema<V>, keys?: Schema<K>) {
     super(link, path);
-    this.#keys = new Codec(this.path, keys);
+    this.#keys = new KeyCodec(this.path, keys);
     this.#values = new Codec(this.path, values);
   }
 

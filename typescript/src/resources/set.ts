@@ -3,7 +3,7 @@
 import { ResultLost } from "../errors.js";
 import type { CallOptions, Link } from "../link.js";
 import { ignore } from "../time.js";
-import { Codec, type Schema } from "../values/codec.js";
+import { type Codec, KeyCodec, type Schema } from "../values/codec.js";
 import type { Json } from "../values/tagged.js";
 import type { TtlOptions, WriteOptions } from "./cell.js";
 import { Handle } from "./handle.js";
@@ -63,7 +63,7 @@ export class SharedSet<V> extends Handle {
   /** @internal */
   constructor(link: Link, path: string, schema?: Schema<V>) {
     super(link, path);
-    this.#codec = new Codec(this.path, schema);
+    this.#codec = new KeyCodec(this.path, schema);
   }
 
   /** Adds a value, and returns whether it is new. A `ttl` also applies if it isn't. */
@@ -151,8 +151,8 @@ export class MultiMap<V, K = string> extends Handle {
   /** @internal */
   constructor(link: Link, path: string, values?: Schema<V>, keys?: Schema<K>) {
     super(link, path);
-    this.#keys = new Codec(this.path, keys);
-    this.#values = new Codec(this.path, values);
+    this.#keys = new KeyCodec(this.path, keys);
+    this.#values = new KeyCodec(this.path, values);
   }
 
   /** Adds a value to a key, and returns whether it is new. A `ttl` also applies if it isn't. */

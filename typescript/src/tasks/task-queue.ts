@@ -74,14 +74,20 @@ function refOf(task: TaskRef): { id: string } | { key: string } {
   return typeof task === "string" ? { id: task } : { key: task.key };
 }
 
-function queryOf({ delay, priority, key, rerun, group, headers }: TaskOptions): Query {
+/** Returns the options that have the same form in a query and in a transaction. */
+function fieldsOf({ priority, key, rerun, group }: TaskOptions): Omit<TaskOptions, "delay" | "headers"> {
+  // The servers would take an empty string for no key or group.
+  if ([key, group].some((it) => it !== undefined && (typeof it !== "string" || it === ""))) {
+    throw new TypeError("a task's `key` or `group` must be a string that isn't empty");
+  }
+  return { priority, key, rerun, group };
+}
+
+function queryOf(options: TaskOptions): Query {
   return {
-    delay_ms: duration("delay", delay),
-    priority,
-    key,
-    rerun,
-    group,
-    headers: JSON.stringify(headers),
+    ...fieldsOf(options),
+    delay_ms: duration("delay", options.delay),
+    headers: JSON.stringify(options.headers),
   };
 }
 
@@ -317,8 +323,7 @@ export class TaskQueueWithin<T> extends Within {
   }
 
   submit(data: T, options: SubmitOptions = {}): Deferred<Submitted> {
-    const { priority, key, rerun, group } = options;
-    const fields = { path: this.path, value: this.#codec.encode(data), priority, key, rerun, group };
+    const fields = { path: this.path, value: this.#codec.encode(data), ...fieldsOf(options) };
     const times = {
       delay: timed("delay", options.delay, 0),
       keep_result: timed("keepResult", options.keepResult),

@@ -193,8 +193,9 @@ export class Worker<T, R, P> {
     } catch (error) {
       result = "lost";
       warn(`couldn't report its result: ${messageOf(error)}`);
-      // A lost task holds up its group until it is released.
-      await happens(holding.session?.release(holding).catch(ignore), CLOSING_TIME);
+      // A lost task holds up its group until it is released. Any other would run again at once, so leave that
+      // to a later renewal.
+      if (error instanceof Lost) await happens(holding.session?.release(holding).catch(ignore), CLOSING_TIME);
     }
     span.set("atomix.result", result);
     if (["failed", "unreadable", "lost"].includes(result)) span.fail(result);

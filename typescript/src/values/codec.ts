@@ -66,3 +66,16 @@ export class Codec<T> {
     throw new Failure(`a value for ${this.#path} doesn't match the handle's schema${place}`);
   }
 }
+
+/** Converts a map's keys, or the values of a set or multimap, which the cluster stores as keys. */
+export class KeyCodec<T> extends Codec<T> {
+  override encode(key: T): Json {
+    const json = super.encode(key);
+    if (typeof json === "object" && JSON.stringify(json).includes('{"$bytes":')) {
+      throw new TypeError(
+        "bytes in a key or a set are read back as an array of numbers, so pass such an array",
+      );
+    }
+    return json;
+  }
+}
