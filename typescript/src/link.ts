@@ -31,6 +31,29 @@ export interface WriteRequest extends Request {
 export const MAX_FENCES = 32;
 const FENCED_ROUTES =
   /^(maps|multimaps|sets|values|numbers|queues|topics|transactions|tasks\/submit|journals\/(append|trim|advance))\b/;
+/** The routes for which even a 0.2.0 gateway accepts one fence. */
+const SINGLE_FENCE_ROUTES = /^(maps|values|numbers|queues|transactions)\b/;
+
+function lost(cause: string, { method, route }: Request): Lost {
+  return new Lost(`${cause}; ${method} ${route} changed nothing`, "not-done");
+}
+
+/** Returns the fences with which to repeat a write that wasn't done, if its fences were at fault. Else throws. */
+async function fencesAfter(error: unknown, request: Request, fences: Holding[]): Promise<Holding[]> {
+  const code = error instanceof AtomixError ? error.code : undefined;
+  const fewest = Number(SINGLE_FENCE_ROUTES.test(request.route));
+  if (code === "malformed" && fences.length > fewest) {
+    // A 0.2.0 gateway accepts fewer fences. Keep a lock's rather than a task's.
+    return fences.toSorted((a, b) => Number(a.kind === "task") - Number(b.kind === "task")).slice(0, fewest);
+  }
+  if (code !== "fenced" || fences.length === 0) throw error;
+  const sessions = new Set(fences.flatMap(({ session }) => session ?? []));
+  await Promise.all(Array.from(sessions, (session) => session.renew()));
+  const gone = fences.find((it) => it.loss() ?? (it.isEnded || it.isCompleting));
+  if (gone) throw lost(gone.loss()?.message ?? `${gone.toString()} was already released`, request);
+  // A resource that has seen too many different locks also rejects the fence of one that is still held.
+  return [];
+}
 
 export class Link {
   readonly settings: Settings;
@@ -114,13 +137,12 @@ export class Link {
     let fences = guards.filter(({ grant }) => grant?.fence).slice(0, maxFences);
     const expires = now() + KEY_TIME;
 
-    const lost = (cause: string): Lost => new Lost(`${cause}; ${name} changed nothing`, "not-done");
     const write: Write = new Write(request.hasPlainKey ? undefined : this.#writers, () => {
       for (const holding of guards) {
         const loss = holding.loss();
         // If the write is in doubt, the cluster can tell us whether it came before the fence.
         if (loss && !(write.isInDoubt && fences.includes(holding)))
-          throw write.isInDoubt ? loss : lost(loss.message);
+          throw write.isInDoubt ? loss : lost(loss.message, request);
       }
     });
 
@@ -144,14 +166,7 @@ export class Link {
           throw new Unknown(message, { code, cause }, () => (retried ??= send([])));
         }
         write.settle();
-        if (code !== "fenced" || fences.length === 0) throw error;
-        await Promise.all(
-          [...new Set(fences.flatMap(({ session }) => session ?? []))].map((it) => it.renew()),
-        );
-        const gone = fences.find((it) => it.loss() ?? (it.isEnded || it.isCompleting));
-        if (gone) throw lost(gone.loss()?.message ?? `${gone.toString()} was already released`);
-        // A resource that has seen too many different locks also rejects the fence of one that is still held.
-        fences = [];
+        fences = await fencesAfter(error, request, fences);
         return send(signals);
       }
       write.settle();
