@@ -16,11 +16,11 @@ import { TaskQueue, type TaskSchemas } from "./tasks/task-queue.js";
 import type { Schema } from "./values/codec.js";
 
 /**
- * A client of an Atomix cluster. Create one for your process, and share it. It connects when it is first used,
- * and doesn't keep the process alive while it holds and awaits nothing.
+ * A client of an Atomix cluster. Create one for your process, and share it. It connects when it is first
+ * used, and doesn't keep the process alive while it holds and awaits nothing.
  *
- * Its methods return handles for the resource at a path such as `/shop/prices`. Give a handle either a type, as
- * in `map<number>(path)`, or a schema that checks its values, as in `map(path, z.number())`.
+ * Its methods return handles for the resource at a path such as `/shop/prices`. Give a handle either a type,
+ * as in `map<number>(path)`, or a schema that checks its values, as in `map(path, z.number())`.
  */
 export class Client implements AsyncDisposable {
   readonly #link: Link;
@@ -120,7 +120,9 @@ export class Client implements AsyncDisposable {
     return Transaction.run(this.#link, work, options);
   }
 
-  /** Releases everything that the client holds, and ends its workers, schedules, watches and pending calls. */
+  /**
+   * Releases everything that the client holds, and ends its workers, schedules, watches and pending calls.
+   */
   close(): Promise<void> {
     return this.#link.close();
   }

@@ -13,7 +13,10 @@ interface Details {
  */
 export abstract class AtomixError extends Error {
   abstract readonly effect: Effect;
-  /** The HTTP API's `reason` or else its `code`, such as `"forbidden"` or `"queue-full"`, if the error has one. */
+  /**
+   * The HTTP API's `reason` or else its `code`, such as `"forbidden"` or `"queue-full"`, if the error has
+   * one.
+   */
   readonly code: string | undefined;
 
   constructor(message: string, { code, cause }: Details = {}) {
@@ -58,7 +61,9 @@ export class Closed extends NotDone {
   override name = "Closed";
 }
 
-/** A stored value doesn't match the handle's schema. The validator's issues, which may quote it, are left out. */
+/**
+ * A stored value doesn't match the handle's schema. The validator's issues, which may quote it, are left out.
+ */
 export class Undecodable extends NotDone {
   override name = "Undecodable";
 }

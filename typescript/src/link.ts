@@ -13,7 +13,9 @@ import { ignore, now, type Signals } from "./time.js";
 import { Turns } from "./turns.js";
 
 export interface CallOptions {
-  /** Ends the call with the signal's reason. A write that may have taken effect fails with `Unknown` instead. */
+  /**
+   * Ends the call with the signal's reason. A write that may have taken effect fails with `Unknown` instead.
+   */
   signal?: AbortSignal | undefined;
 }
 
@@ -38,7 +40,9 @@ function lost(cause: string, { method, route }: Request): Lost {
   return new Lost(`${cause}; ${method} ${route} changed nothing`, "not-done");
 }
 
-/** Returns the fences with which to repeat a write that wasn't done, if its fences were at fault. Else throws. */
+/**
+ * Returns the fences with which to repeat a write that wasn't done, if its fences were at fault. Else throws.
+ */
 async function fencesAfter(error: unknown, request: Request, fences: Holding[]): Promise<Holding[]> {
   const code = error instanceof AtomixError ? error.code : undefined;
   const fewest = Number(SINGLE_FENCE_ROUTES.test(request.route));

@@ -4,7 +4,9 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import type { Socket } from "node:net";
 
-/** Runs the server, and kills it at the end of the input. That comes even if the tests crash or are killed. */
+/**
+ * Runs the server, and kills it at the end of the input. That comes even if the tests crash or are killed.
+ */
 const SUPERVISOR = `
 const [binary, ...words] = process.argv.slice(1);
 const server = require("node:child_process").spawn(binary, words, { stdio: ["ignore", 1, 2] });
@@ -12,7 +14,9 @@ server.on("error", (error) => console.error(error.message)).on("close", () => pr
 process.stdin.resume().on("close", () => server.kill("SIGKILL"));`;
 
 export interface ServerOptions {
-  /** The path of the `atomix` program. The default is the `ATOMIX` variable, or else `atomix` on the `PATH`. */
+  /**
+   * The path of the `atomix` program. The default is the `ATOMIX` variable, or else `atomix` on the `PATH`.
+   */
   binary?: string | undefined;
   /** The number of servers in the cluster. The default is 1. */
   servers?: number | undefined;

@@ -1,5 +1,6 @@
-// Builds the package into `dist`, once for `import` and once for `require`. npm runs this script when it packs
-// the package or installs it from a checkout. With `--tools`, it also compiles the tests and tools into `build`.
+// Builds the package into `dist`, once for `import` and once for `require`. npm runs this script when it
+// packs the package or installs it from a checkout. With `--tools`, it also compiles the tests and tools into
+// `build`.
 
 import { execSync } from "node:child_process";
 import { cpSync, existsSync, readdirSync, rmSync, writeFileSync } from "node:fs";

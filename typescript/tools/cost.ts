@@ -1,9 +1,9 @@
 // Compares the CPU time of a put, a get and a task, and the rate of 64 handlers, with ioredis and BullMQ and
 // with the Python package.
 //
-// Each client runs in its own process, with one server on the loopback interface. Both servers sync every write
-// to disk, and the clients take turns in each round. Set ATOMIX to an optimized binary, because the default is a
-// debug build.
+// Each client runs in its own process, with one server on the loopback interface. Both servers sync every
+// write to disk, and the clients take turns in each round. Set ATOMIX to an optimized binary, because the
+// default is a debug build.
 
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";

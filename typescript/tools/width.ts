@@ -1,7 +1,8 @@
 // Times the operations of `cargo xtask bench width`, in the same way as `python/tools/width.py`.
 //
-// The only argument is the address of a gateway. The script prints one line when it is ready. It then reads one
-// operation per line, and responds with the latencies of its calls, or with `null` if the client lacks it.
+// The only argument is the address of a gateway. The script prints one line when it is ready. It then reads
+// one operation per line, and responds with the latencies of its calls, or with `null` if the client lacks
+// it.
 
 import { createInterface } from "node:readline";
 import { type Attempt, Client, type Grant, RateLimiter } from "atomix-client";

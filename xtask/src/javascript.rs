@@ -1,4 +1,4 @@
-//! `cargo xtask javascript`: checks the types, lints and formatting of the dashboard and the BullMQ benchmark.
+//! `cargo xtask javascript`: checks the types, lints and format of the dashboard and the BullMQ benchmark.
 //!
 //! The tools run on a copy in the target directory, so they leave no files in the source tree.
 

@@ -13,7 +13,9 @@ import type { Transport } from "./transport.js";
 const SILENCE = 20_000;
 /** How long to remain with a server that has lost the leader. Switching to another one may cause a gap. */
 const SUSPENSION = 3000;
-/** How long the URLs must lead to a different cluster before the feed fails, as they may do so only briefly. */
+/**
+ * How long the URLs must lead to a different cluster before the feed fails, as they may do so only briefly.
+ */
 const REPLACEMENT_TIME = 5000;
 
 export interface FeedEvent {

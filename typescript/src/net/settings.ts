@@ -13,7 +13,9 @@ export interface ClientOptions {
   urls?: string | readonly string[] | undefined;
   /** An access token. The default is `ATOMIX_TOKEN`. */
   token?: string | undefined;
-  /** A file with an access token. The default is `ATOMIX_TOKEN_FILE`. All files are reloaded if they change. */
+  /**
+   * A file with an access token. The default is `ATOMIX_TOKEN_FILE`. All files are reloaded if they change.
+   */
   tokenFile?: string | undefined;
   /** The PEM file of the cluster's certificate authority. The default is `ATOMIX_TLS_CA`. */
   ca?: string | undefined;
@@ -23,7 +25,9 @@ export interface ClientOptions {
   key?: string | undefined;
   /** How long a call keeps retrying. The default is 30 seconds, and the maximum is 9 minutes. */
   timeout?: number | undefined;
-  /** How long the cluster keeps your locks and tasks if it doesn't hear from you. The default is 30 seconds. */
+  /**
+   * How long the cluster keeps your locks and tasks if it doesn't hear from you. The default is 30 seconds.
+   */
   sessionTimeout?: number | undefined;
   /** A description that operators see in the list of sessions. */
   label?: string | undefined;

@@ -52,7 +52,9 @@ export class Transport {
     this.#process = new URLSearchParams({ ...settings.process, pid: `${settings.process.pid}` }).toString();
   }
 
-  /** Returns the deadline of a call whose wait ends at `until`. It allows for an attempt at a second server. */
+  /**
+   * Returns the deadline of a call whose wait ends at `until`. It allows for an attempt at a second server.
+   */
   deadlineOf(until: number): number {
     return until > now() ? until + 1.5 * ATTEMPT_TIME : now() + this.settings.timeout;
   }

@@ -11,8 +11,8 @@ import { type Watch, watchStates } from "./watch.js";
 /** A lock that excludes all other callers, including those in this process. It isn't reentrant. */
 export class Lock extends Handle {
   /**
-   * Waits for the lock, runs `work` while holding it, and returns the result. Once the lock is lost, the cluster
-   * rejects the writes of `work` and of everything that it has started.
+   * Waits for the lock, runs `work` while holding it, and returns the result. Once the lock is lost, the
+   * cluster rejects the writes of `work` and of everything that it has started.
    *
    * @throws NotAcquired if the `timeout` passed first. With a `timeout` of 0, the call doesn't wait.
    * @throws Lost if the lock was lost before `work` had finished.
@@ -21,7 +21,9 @@ export class Lock extends Handle {
     return hold(this.link, new Guard(new Holding("lock", this.path)), work, options);
   }
 
-  /** Like `run`, but shares the lock with other callers of this method. A shared lock has no fencing token. */
+  /**
+   * Like `run`, but shares the lock with other callers of this method. A shared lock has no fencing token.
+   */
   async runShared<T>(work: (grant: Grant) => T | Promise<T>, options: WaitOptions = {}): Promise<T> {
     return hold(this.link, new Grant(new Holding("lock", this.path, { shared: true })), work, options);
   }
@@ -38,8 +40,8 @@ export class Semaphore extends Handle {
   }
 
   /**
-   * Like `Lock.run`, but holds `count` permits. These have no fencing token, so the client stops sending writes
-   * once they are lost, but the cluster can't reject a late one.
+   * Like `Lock.run`, but holds `count` permits. These have no fencing token, so the client stops sending
+   * writes once they are lost, but the cluster can't reject a late one.
    */
   async run<T>(
     work: (grant: Grant) => T | Promise<T>,
@@ -55,7 +57,9 @@ export class Semaphore extends Handle {
     return reply.isOk ? reply.as("PermitCounts").available : (this.#permits ?? 0);
   }
 
-  /** Changes the number of permits for all clients, and returns the previous one. No holder loses a permit. */
+  /**
+   * Changes the number of permits for all clients, and returns the previous one. No holder loses a permit.
+   */
   async setPermits(permits: number, options: CallOptions = {}): Promise<number> {
     const request = { method: "PUT", route: `semaphores/permits${this.path}`, body: permits } as const;
     return this.link.write(request, options, (reply) => reply.as("Resized").previous);
@@ -82,7 +86,10 @@ export class Election<V> extends Handle {
     this.#codec = new Codec(this.path, schema);
   }
 
-  /** Like `Lock.run`, but runs `work` for one term as the leader. To run again after a loss, call it in a loop. */
+  /**
+   * Like `Lock.run`, but runs `work` for one term as the leader. To run again after a loss, call it in a
+   * loop.
+   */
   async run<T>(work: (term: Guard) => T | Promise<T>, options: JoinOptions<V> = {}): Promise<T> {
     const body = { data: options.data === undefined ? undefined : this.#codec.encode(options.data) };
     return hold(this.link, new Guard(new Holding("leadership", this.path, undefined, body)), work, options);
@@ -128,8 +135,8 @@ export class Group<V> extends Handle {
   }
 
   /**
-   * Joins the group for as long as `work` runs. A membership doesn't fence writes. To join again after a loss,
-   * return when its `signal` is aborted, and call this method in a loop.
+   * Joins the group for as long as `work` runs. A membership doesn't fence writes. To join again after a
+   * loss, return when its `signal` is aborted, and call this method in a loop.
    */
   async run<T>(
     work: (membership: Membership) => T | Promise<T>,

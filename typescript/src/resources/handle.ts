@@ -13,7 +13,9 @@ export function fullPath(path: string): string {
   return `/${names.join("/")}`;
 }
 
-/** The base class of handles. A handle costs nothing until you use it, and the first use creates its resource. */
+/**
+ * The base class of handles. A handle costs nothing until you use it, and the first use creates its resource.
+ */
 export class Handle {
   readonly path: string;
   /** @internal */

@@ -201,7 +201,9 @@ export class JournalWithin<V> extends Within {
   }
 }
 
-/** A named position in a journal. Several instances can share it, as it only advances from where they read. */
+/**
+ * A named position in a journal. Several instances can share it, as it only advances from where they read.
+ */
 export class JournalReader<V> {
   readonly name: string;
   readonly #journal: Journal<V>;
@@ -250,7 +252,9 @@ export class JournalReader<V> {
     );
   }
 
-  /** Moves past a page. If the reader has moved since that was read, this fails with the code `reader-moved`. */
+  /**
+   * Moves past a page. If the reader has moved since that was read, this fails with the code `reader-moved`.
+   */
   async advance({ after, end }: Pick<Page<V>, "after" | "end">, options: CallOptions = {}): Promise<void> {
     await this.#write("POST", "advance", { from: after, to: end }, options, ignore);
   }

@@ -70,8 +70,8 @@ export class SharedMap<V, K = string> extends Handle {
   /**
    * Changes a value without losing a concurrent write, and returns the new value.
    *
-   * This keeps the entry's TTL, the fields that the schema doesn't know, and stored types such as the float 2.0.
-   * An object in a list keeps them if you return it, change it, or copy it with `{ ...item }`.
+   * This keeps the entry's TTL, the fields that the schema doesn't know, and stored types such as the float
+   * 2.0. An object in a list keeps them if you return it, change it, or copy it with `{ ...item }`.
    */
   async update(key: K, change: Change<V>, options: WriteOptions = {}): Promise<V> {
     return this.#cell(key).update(change, options);

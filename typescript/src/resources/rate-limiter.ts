@@ -7,7 +7,9 @@ import { Turns } from "../turns.js";
 import type { Wire } from "../wire.js";
 import { Handle } from "./handle.js";
 
-/** The most callers that wait in the cluster with one key. Each needs a connection, so others wait locally. */
+/**
+ * The most callers that wait in the cluster with one key. Each needs a connection, so others wait locally.
+ */
 const WAITERS = 32;
 /** How long a request offers to wait beyond its expected turn, which limits the wait for a frozen server. */
 const SPARE_WAIT = 30_000;
@@ -126,7 +128,9 @@ export class RateLimiter extends Handle {
     return decisionOf(reply.as("RateDecision"));
   }
 
-  /** Corrects the cost of a permitted call. Unused permits are returned, and later calls wait out an overrun. */
+  /**
+   * Corrects the cost of a permitted call. Unused permits are returned, and later calls wait out an overrun.
+   */
   async settle(
     key: string,
     cost: { estimated: number; actual: number },

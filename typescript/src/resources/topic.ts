@@ -7,7 +7,9 @@ import { type Transaction, Within } from "./transaction.js";
 import { Watch } from "./watch.js";
 
 export interface SubscribeOptions extends CallOptions {
-  /** Runs where messages may be missing, as after a failover. Without it, the subscription throws `Lagged`. */
+  /**
+   * Runs where messages may be missing, as after a failover. Without it, the subscription throws `Lagged`.
+   */
   onGap?: (() => unknown) | undefined;
 }
 

@@ -140,7 +140,9 @@ export class Transaction {
     return Object.defineProperty({}, "value", { get: read }) as Deferred<T>;
   }
 
-  /** @internal Reads places. Concurrent reads take turns, as each must be consistent with all of the others. */
+  /**
+   * @internal Reads places. Concurrent reads take turns, as each must be consistent with all of the others.
+   */
   load(places: Place[]): Promise<void> {
     const reading = this.#reading.then(() => this.#fetchMissing(places));
     this.#reading = reading.catch(ignore);
@@ -183,8 +185,8 @@ export class Transaction {
   /** Returns rows that belong to the same state as all earlier ones, or throws `Conflict`. */
   async #fetch(read: object[]): Promise<Row[]> {
     const seenAt = this.#seenAt;
-    // Checking all earlier reads each time would take quadratic time. A row that was written no later than the
-    // last check had the same value then.
+    // Checking all earlier reads each time would take quadratic time. A row that was written no later than
+    // the last check had the same value then.
     if (seenAt !== undefined && this.#seen.length > Math.max(CHEAP_CHECKS, read.length)) {
       const [rows, version] = await this.#query({ read });
       const isOld = (row: Row): boolean => Number(untag(row?.version ?? tag(Infinity))) <= seenAt;

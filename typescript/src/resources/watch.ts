@@ -5,8 +5,8 @@ import type { Json } from "../values/tagged.js";
 /**
  * An open stream of changes or messages, which continues through failovers. Read it with `for await`.
  *
- * It keeps the process alive until it is closed. Leaving the loop closes it, and so does any error. If you might
- * not reach the loop, declare the watch with `await using`.
+ * It keeps the process alive until it is closed. Leaving the loop closes it, and so does any error. If you
+ * might not reach the loop, declare the watch with `await using`.
  */
 export class Watch<T> implements AsyncIterableIterator<T, undefined>, AsyncDisposable {
   readonly #source: { close(): void };

@@ -37,8 +37,8 @@ export class Grant {
   }
 
   /**
-   * Throws `Lost` unless the grant is valid for at least `need` more milliseconds. Call this before a step that
-   * Atomix can't fence. It reads the clock itself, so it also works in code that blocks the event loop.
+   * Throws `Lost` unless the grant is valid for at least `need` more milliseconds. Call this before a step
+   * that Atomix can't fence. It reads the clock itself, so it also works in code that blocks the event loop.
    */
   check(need = 0): void {
     if (this.validFor > duration("need", need)) return;

@@ -1,5 +1,5 @@
-// The thread that renews sessions, so that a blocked event loop doesn't lose them. The build turns this module
-// into a string, because bundlers would lose a separate file.
+// The thread that renews sessions, so that a blocked event loop doesn't lose them. The build turns this
+// module into a string, because bundlers would lose a separate file.
 
 import { type MessagePort, workerData } from "node:worker_threads";
 import { AtomixError, messageOf } from "../errors.js";

@@ -15,8 +15,8 @@ class Stop extends Error {
 }
 
 /**
- * Runs a worker or a shard member until it is told to stop, its client is closed or one of its guards is lost.
- * `work` can also abort the controller itself, with an error that this function then throws.
+ * Runs a worker or a shard member until it is told to stop, its client is closed or one of its guards is
+ * lost. `work` can also abort the controller itself, with an error that this function then throws.
  */
 export async function untilStopped(
   link: Link,

@@ -115,8 +115,8 @@ export class Attempt<T, R = unknown, P = unknown> extends Guard {
   }
 
   /**
-   * Lets a transaction complete this task, so that its writes take effect exactly once. If the task is lost, the
-   * commit throws `Lost`. After the commit, it no longer matters how the handler ends.
+   * Lets a transaction complete this task, so that its writes take effect exactly once. If the task is lost,
+   * the commit throws `Lost`. After the commit, it no longer matters how the handler ends.
    */
   within(transaction: Transaction): { done(result?: R): void } {
     const { holding } = this;

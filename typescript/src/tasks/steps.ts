@@ -1,4 +1,5 @@
-// The requests that an attempt makes with its fencing token: steps, sleeps and progress. All are safe to repeat.
+// The requests that an attempt makes with its fencing token: steps, sleeps and progress. All are safe to
+// repeat.
 
 import { randomUUID } from "node:crypto";
 import { AtomixError, messageOf } from "../errors.js";

@@ -143,17 +143,19 @@ export class TaskQueue<T, R = unknown, P = unknown> extends Handle {
    * Runs `handler` for each task, until SIGTERM or the `signal`, and then waits for the running handlers. It
    * continues through failovers and outages.
    *
-   * If the handler returns, the task is done, and the returned value is its result. If the handler throws, the
-   * queue retries the task. Throw `Retry`, `Postpone` or `Dead` to choose how.
+   * If the handler returns, the task is done, and the returned value is its result. If the handler throws,
+   * the queue retries the task. Throw `Retry`, `Postpone` or `Dead` to choose how.
    *
-   * At the end of the `grace` period, the running attempts are lost. Their tasks return to the queue without using
-   * up an attempt, as soon as their handlers end or the client is closed.
+   * At the end of the `grace` period, the running attempts are lost. Their tasks return to the queue without
+   * using up an attempt, as soon as their handlers end or the client is closed.
    */
   async work(handler: Handler<T, R, P>, options: WorkOptions<T, R, P> = {}): Promise<void> {
     await new Worker(this.link, this.path, this.#codecs, handler, options).run();
   }
 
-  /** Submits a task at each scheduled time. Start it in every instance, as each time gets at most one task. */
+  /**
+   * Submits a task at each scheduled time. Start it in every instance, as each time gets at most one task.
+   */
   async schedule(
     name: string,
     times: Times,

@@ -1,7 +1,8 @@
 // Links the spans of a task's submitter and handler, with the same names as the Rust and Python clients.
 //
-// This module uses the SDK that the application has registered with OpenTelemetry's API, whose copies all share
-// one global object. The package thus needs no dependency, which would also be one more thing to bundle.
+// This module uses the SDK that the application has registered with OpenTelemetry's API, whose copies all
+// share one global object. The package thus needs no dependency, which would also be one more thing to
+// bundle.
 
 import type * as otel from "@opentelemetry/api";
 import { AtomixError } from "../errors.js";
@@ -45,7 +46,9 @@ export class Span {
     return new Span("send", path, { kind: PRODUCER });
   }
 
-  /** Starts a new trace. With the submitter as its parent, a task that submits itself would be an endless one. */
+  /**
+   * Starts a new trace. With the submitter as its parent, a task that submits itself would be an endless one.
+   */
   static processing(path: string, headers: Headers): Span {
     const parent = Object.entries(headers).find(([name]) => name.toLowerCase() === "traceparent")?.[1];
     const [, traceId, spanId = "", flags = ""] = TRACEPARENT.exec(parent ?? "") ?? [];
@@ -80,7 +83,9 @@ export class Span {
     this.#span?.setAttribute(name, value);
   }
 
-  /** Marks the span as failed. Error messages may contain the application's data, so they are never reported. */
+  /**
+   * Marks the span as failed. Error messages may contain the application's data, so they are never reported.
+   */
   fail(cause: unknown): void {
     const type = cause instanceof AtomixError ? cause.effect.replace("-", "_") : cause;
     this.#span

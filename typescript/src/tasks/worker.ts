@@ -29,7 +29,9 @@ export type Handler<T, R = unknown, P = unknown> = (
 export interface WorkOptions<T, R = unknown, P = unknown> extends StopOptions {
   /** The most handlers that run at once. The default is 1. */
   concurrency?: number | undefined;
-  /** How long running handlers may continue after the worker is told to stop. By default, there is no limit. */
+  /**
+   * How long running handlers may continue after the worker is told to stop. By default, there is no limit.
+   */
   grace?: number | undefined;
   /**
    * Undoes unfinished work. This runs at least once for each task that dies, and for each canceled or aborted
@@ -72,7 +74,9 @@ export class Worker<T, R, P> {
   readonly #concurrency: number;
   readonly #takes = new Set<Promise<void>>();
   readonly #running = new Map<Holding, Promise<void>>();
-  /** How many takes to keep in flight. Each costs the cluster a write, so this grows only while they succeed. */
+  /**
+   * How many takes to keep in flight. Each costs the cluster a write, so this grows only while they succeed.
+   */
   #appetite = 1;
 
   constructor(
@@ -177,8 +181,9 @@ export class Worker<T, R, P> {
       if (holding.isEnded) {
         result = "done";
       } else if (holding.isCompleting || holding.loss()) {
-        // A handler that returns after a loss may only have noticed its signal, so that isn't a success.
-        // If a transaction did complete the task, releasing it has no effect. Otherwise, it prevents a late commit.
+        // A handler that returns after a loss may only have noticed its signal, so that isn't a success. If a
+        // transaction did complete the task, releasing it has no effect. Otherwise, it prevents a late
+        // commit.
         result = "lost";
         await this.link.grants.release(holding);
       } else if (holding.session) {

@@ -11,7 +11,9 @@ import { fieldsOf, type Json, tag, untag } from "./tagged.js";
  */
 export type Schema<T> = StandardSchemaV1<unknown, T>;
 
-/** Returns whether a value that was written is read back, apart from the fields that a schema adds or hides. */
+/**
+ * Returns whether a value that was written is read back, apart from the fields that a schema adds or hides.
+ */
 function survives(written: Json, read: Json): boolean {
   if (Array.isArray(written) && Array.isArray(read)) {
     return written.length === read.length && written.every((item, at) => survives(item, read[at] ?? null));
