@@ -32,7 +32,7 @@ export interface WriteRequest extends Request {
 
 export const MAX_FENCES = 32;
 const FENCED_ROUTES =
-  /^(maps|multimaps|sets|values|numbers|queues|topics|transactions|tasks\/submit|journals\/(append|trim|advance))\b/;
+  /^(maps|values|numbers|queues|topics|transactions|tasks\/submit|journals\/(append|trim|advance))\b/;
 /** The routes for which even a 0.2.0 gateway accepts one fence. */
 const SINGLE_FENCE_ROUTES = /^(maps|values|numbers|queues|transactions)\b/;
 

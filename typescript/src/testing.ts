@@ -2,7 +2,7 @@
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import type { Socket } from "node:net";
+import { Socket } from "node:net";
 
 /**
  * Runs the server, and kills it at the end of the input. That comes even if the tests crash or are killed.
@@ -51,7 +51,7 @@ export async function startServer({ binary, servers = 1 }: ServerOptions = {}): 
     child.stdin.destroy();
     await exited;
   };
-  const handles = [child, ...([child.stdin, child.stdout, child.stderr] as Socket[])];
+  const handles = [child, ...[child.stdin, child.stdout, child.stderr].filter((it) => it instanceof Socket)];
 
   let output = "";
   const exported = (name: string): string =>

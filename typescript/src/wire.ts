@@ -4,6 +4,9 @@ export type Wire = components["schemas"];
 
 export interface components {
   schemas: {
+    CanceledTasks: {
+      canceled: number;
+    };
     ClusterMember: {
       address: string;
       error: string | null;
@@ -23,39 +26,39 @@ export interface components {
       term: number;
     };
     Code:
-      | "malformed"
-      | "unauthenticated"
-      | "forbidden"
-      | "foreign-origin"
-      | "no-route"
-      | "not-found"
-      | "wrong-method"
-      | "slow-body"
-      | "slow-head"
-      | "head-too-large"
-      | "refused"
-      | "wrong-kind"
-      | "fenced"
-      | "deleted"
-      | "unreadable"
-      | "held"
       | "already-held"
-      | "lost"
-      | "session-ended"
       | "condition-failed"
       | "contended"
+      | "deleted"
+      | "fenced"
+      | "forbidden"
+      | "foreign-origin"
+      | "full"
+      | "head-too-large"
+      | "held"
       | "key-reused"
+      | "limit"
+      | "lost"
+      | "malformed"
+      | "needs-upgrade"
+      | "no-route"
+      | "not-found"
+      | "outcome-unknown"
+      | "refused"
+      | "result-lost"
+      | "session-ended"
+      | "slow-body"
+      | "slow-head"
       | "stale-number"
       | "too-large"
-      | "unknown-host"
-      | "limit"
-      | "needs-upgrade"
+      | "unauthenticated"
       | "unavailable"
-      | "outcome-unknown"
-      | "result-lost"
-      | "full";
+      | "unknown-host"
+      | "unreadable"
+      | "wrong-kind"
+      | "wrong-method";
     Data: unknown;
-    Effect: "not-done" | "unknown" | "done";
+    Effect: "done" | "not-done" | "unknown";
     ElectedLeader: {
       data?: components["schemas"]["Data"] | null;
       session: number;
@@ -81,6 +84,7 @@ export interface components {
       idempotency_key?: string | null;
       is_last_attempt?: boolean | null;
       is_stopping?: boolean | null;
+      is_undo?: boolean | null;
       key?: string | null;
       kind: components["schemas"]["GrantKind"];
       member?: string | null;
@@ -94,7 +98,7 @@ export interface components {
       valid_for_ms: number;
       waited_ms?: number | null;
     };
-    GrantKind: "lock" | "permits" | "leadership" | "membership" | "item" | "task" | "shard-member" | "shard";
+    GrantKind: "item" | "leadership" | "lock" | "membership" | "permits" | "shard" | "shard-member" | "task";
     GroupMember: {
       data: components["schemas"]["Data"];
       id: string;
@@ -112,6 +116,49 @@ export interface components {
       dead: number;
       in_hand: number;
       ready: number;
+    };
+    JointRateDecision: {
+      limits: components["schemas"]["RateDecision"][];
+      permitted: boolean;
+      retry_after_ms: number;
+    };
+    JournalItem: {
+      age_ms: number;
+      position: components["schemas"]["JournalPosition"];
+      value: components["schemas"]["Data"];
+    };
+    JournalPage: {
+      after: components["schemas"]["JournalPosition"];
+      end: components["schemas"]["JournalPosition"];
+      items: components["schemas"]["JournalItem"][];
+      remaining: number;
+    };
+    JournalPlace: {
+      position: components["schemas"]["JournalPosition"];
+    };
+    JournalPosition: string;
+    JournalReader: {
+      has_missed: boolean;
+      lag: number;
+      lag_ms: number;
+      name: string;
+      position: components["schemas"]["JournalPosition"];
+    };
+    JournalRetention: {
+      max_age_ms: number;
+      max_bytes: number;
+      when_full: "drop-oldest" | "reject";
+    };
+    JournalStatus: {
+      bytes: number;
+      items: number;
+      newest: components["schemas"]["JournalPosition"];
+      oldest: components["schemas"]["JournalPosition"];
+      readers: components["schemas"]["JournalReader"][];
+      retention: components["schemas"]["JournalRetention"];
+    };
+    JournalTrimmed: {
+      dropped: number;
     };
     Lifetime: {
       ttl_ms: number | null;
@@ -149,6 +196,7 @@ export interface components {
       detail: string;
       effect: components["schemas"]["Effect"];
       grant?: number;
+      position?: string;
       reason?: components["schemas"]["Reason"];
       retry_after_ms?: number;
       status: number;
@@ -156,6 +204,7 @@ export interface components {
       unmet?: string;
     };
     RateDecision: {
+      full_after_ms: number;
       permitted: boolean;
       remaining: number;
       retry_after_ms: number;
@@ -164,7 +213,17 @@ export interface components {
       period_ms: number;
       tasks: number;
     };
-    Reason: "queue-full" | "other-parameters" | "key-used" | "credentials-unconfirmed" | "waiting-period";
+    Reason:
+      | "credentials-unconfirmed"
+      | "dropped"
+      | "journal-full"
+      | "key-used"
+      | "other-parameters"
+      | "permanent"
+      | "queue-full"
+      | "reader-moved"
+      | "unknown-position"
+      | "waiting-period";
     Renewal: {
       grants: components["schemas"]["Grant"][];
       lost: components["schemas"]["LostGrant"][];
@@ -197,7 +256,7 @@ export interface components {
       term: number;
       version: string | null;
     };
-    ShardMemberState: "active" | "standby" | "left";
+    ShardMemberState: "active" | "left" | "standby";
     ShardOwner: {
       data: components["schemas"]["Data"];
       member: string;
@@ -205,6 +264,25 @@ export interface components {
       shard: unknown;
       token: number;
     };
+    StepOutput: {
+      output: components["schemas"]["Data"];
+    };
+    StepState:
+      | {
+          key: string;
+          state: "run";
+        }
+      | {
+          output: components["schemas"]["Data"];
+          state: "stored";
+        }
+      | {
+          delay_ms: number;
+          state: "sleeping";
+        }
+      | {
+          state: "slept";
+        };
     SubmittedTask: {
       id: components["schemas"]["TaskNumber"];
       id_text?: string;
@@ -248,9 +326,14 @@ export interface components {
       reason: string;
       text: string;
     };
+    TaskHistory: {
+      errors: components["schemas"]["TaskError"][];
+      outcome: "dead" | "done" | "pending" | "removed";
+      steps: components["schemas"]["TaskStep"][];
+    };
     TaskNumber: number | string;
     TaskOutcome: {
-      outcome: "pending" | "done" | "dead" | "removed";
+      outcome: "dead" | "done" | "pending" | "removed";
     };
     TaskPage: {
       next?: string | null;
@@ -261,17 +344,53 @@ export interface components {
       backoff_first_ms?: number | null;
       backoff_longest_ms?: number | null;
       capacity?: number | null;
+      group_concurrency?: number | null;
+      keep_results_ms?: number | null;
       patience_ms?: number | null;
       rate_limit?: components["schemas"]["RateLimit"] | null;
       time_limit_ms?: number | null;
     };
-    TaskState: "waiting" | "in-hand" | "dead";
+    TaskState: "dead" | "in-hand" | "waiting";
+    TaskStatus: {
+      attempts: number;
+      error: string | null;
+      id: components["schemas"]["TaskNumber"];
+      id_text: string;
+      no_result?: ("no-room" | "not-kept" | "too-large" | "unencodable") & Record<string, never>;
+      outcome: "dead" | "done" | "pending" | "removed";
+      progress?: components["schemas"]["Data"] | null;
+      result?: components["schemas"]["Data"] | null;
+      state: string | null;
+      undo: components["schemas"]["TaskUndo"] | null;
+    };
+    TaskStep: {
+      finished: boolean;
+      key: string;
+      name: string;
+      output?: components["schemas"]["Data"] | null;
+      sleep: boolean;
+    };
+    TaskUndo: {
+      attempts: number;
+      done: boolean;
+      error: string | null;
+    };
     Transaction: {
       if?: (
         | {
-            key: unknown;
-            op: "map present";
+            op: "election held";
             path: string;
+            token: number | string;
+          }
+        | {
+            op: "lock held";
+            path: string;
+            token: number | string;
+          }
+        | {
+            op: "long equals";
+            path: string;
+            value: number | string;
           }
         | {
             key: unknown;
@@ -286,17 +405,18 @@ export interface components {
           }
         | {
             key: unknown;
+            op: "map present";
+            path: string;
+          }
+        | {
+            key: unknown;
             op: "map version";
             path: string;
             version: number | string;
           }
         | {
-            op: "set present";
-            path: string;
-            value: unknown;
-          }
-        | {
-            op: "set absent";
+            key: unknown;
+            op: "multimap absent";
             path: string;
             value: unknown;
           }
@@ -307,10 +427,24 @@ export interface components {
             value: unknown;
           }
         | {
-            key: unknown;
-            op: "multimap absent";
+            op: "set absent";
             path: string;
             value: unknown;
+          }
+        | {
+            op: "set present";
+            path: string;
+            value: unknown;
+          }
+        | {
+            op: "shards held";
+            path: string;
+            token: number | string;
+          }
+        | {
+            op: "tasks held";
+            path: string;
+            token: number | string;
           }
         | {
             op: "value absent";
@@ -326,33 +460,12 @@ export interface components {
             path: string;
             version: number | string;
           }
-        | {
-            op: "long equals";
-            path: string;
-            value: number | string;
-          }
-        | {
-            op: "lock held";
-            path: string;
-            token: number | string;
-          }
-        | {
-            op: "election held";
-            path: string;
-            token: number | string;
-          }
-        | {
-            op: "shards held";
-            path: string;
-            token: number | string;
-          }
-        | {
-            op: "tasks held";
-            path: string;
-            token: number | string;
-          }
       )[];
       read?: (
+        | {
+            op: "long get";
+            path: string;
+          }
         | {
             key: unknown;
             op: "map get";
@@ -364,6 +477,25 @@ export interface components {
             prefix?: string;
           }
         | {
+            key: unknown;
+            op: "multimap contains";
+            path: string;
+            value: unknown;
+          }
+        | {
+            key: unknown;
+            op: "multimap get";
+            path: string;
+          }
+        | {
+            op: "queue length";
+            path: string;
+          }
+        | {
+            op: "queue peek";
+            path: string;
+          }
+        | {
             op: "set contains";
             path: string;
             value: unknown;
@@ -373,34 +505,42 @@ export interface components {
             path: string;
           }
         | {
-            key: unknown;
-            op: "multimap get";
-            path: string;
-          }
-        | {
-            key: unknown;
-            op: "multimap contains";
-            path: string;
-            value: unknown;
-          }
-        | {
             op: "value get";
-            path: string;
-          }
-        | {
-            op: "long get";
-            path: string;
-          }
-        | {
-            op: "queue peek";
-            path: string;
-          }
-        | {
-            op: "queue length";
             path: string;
           }
       )[];
       then?: (
+        | {
+            from: number | string;
+            op: "journal advance";
+            path: string;
+            reader: string;
+            to: number | string;
+          }
+        | {
+            op: "journal append";
+            path: string;
+            value: unknown;
+          }
+        | {
+            op: "journal trim";
+            path: string;
+            through: number | string;
+          }
+        | {
+            op: "long add";
+            path: string;
+            value: number | string;
+          }
+        | {
+            op: "long set";
+            path: string;
+            value: number | string;
+          }
+        | {
+            op: "map clear";
+            path: string;
+          }
         | {
             keep_ttl?: boolean;
             key: unknown;
@@ -415,23 +555,7 @@ export interface components {
             path: string;
           }
         | {
-            op: "map clear";
-            path: string;
-          }
-        | {
-            op: "set add";
-            path: string;
-            renew?: boolean;
-            ttl?: string;
-            value: unknown;
-          }
-        | {
-            op: "set remove";
-            path: string;
-            value: unknown;
-          }
-        | {
-            op: "set clear";
+            op: "multimap clear";
             path: string;
           }
         | {
@@ -449,29 +573,8 @@ export interface components {
             value: unknown;
           }
         | {
-            op: "multimap clear";
+            op: "queue pop";
             path: string;
-          }
-        | {
-            keep_ttl?: boolean;
-            op: "value set";
-            path: string;
-            ttl?: string;
-            value: unknown;
-          }
-        | {
-            op: "value clear";
-            path: string;
-          }
-        | {
-            op: "long set";
-            path: string;
-            value: number | string;
-          }
-        | {
-            op: "long add";
-            path: string;
-            value: number | string;
           }
         | {
             op: "queue push";
@@ -479,26 +582,26 @@ export interface components {
             value: unknown;
           }
         | {
-            op: "queue pop";
+            op: "set add";
+            path: string;
+            renew?: boolean;
+            ttl?: string;
+            value: unknown;
+          }
+        | {
+            op: "set clear";
             path: string;
           }
         | {
-            op: "topic publish";
+            op: "set remove";
             path: string;
             value: unknown;
           }
         | {
-            delay?: string;
-            group?: string;
-            headers?: {
-              [key: string]: string;
-            };
+            id?: number | string;
             key?: string;
-            op: "tasks submit";
+            op: "tasks abort";
             path: string;
-            priority?: number | string;
-            rerun?: boolean;
-            value: unknown;
           }
         | {
             id?: number | string;
@@ -507,9 +610,53 @@ export interface components {
             path: string;
           }
         | {
+            id: number | string;
+            op: "tasks discard";
+            path: string;
+          }
+        | {
+            dropped?: "too-large" | "unencodable";
             op: "tasks done";
             path: string;
+            result?: unknown;
             token: number | string;
+          }
+        | {
+            name: string;
+            op: "tasks step";
+            path: string;
+            token: number | string;
+            value: unknown;
+          }
+        | {
+            delay?: string;
+            group?: string;
+            headers?: {
+              [key: string]: string;
+            };
+            keep_result?: string;
+            key?: string;
+            op: "tasks submit";
+            path: string;
+            priority?: number | string;
+            rerun?: boolean;
+            value: unknown;
+          }
+        | {
+            op: "topic publish";
+            path: string;
+            value: unknown;
+          }
+        | {
+            op: "value clear";
+            path: string;
+          }
+        | {
+            keep_ttl?: boolean;
+            op: "value set";
+            path: string;
+            ttl?: string;
+            value: unknown;
           }
       )[];
     };

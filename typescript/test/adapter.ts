@@ -113,7 +113,8 @@ async function serve(greeting: object, context: Context = {}): Promise<unknown> 
   if (ending?.result === "fail") throw new Error("the scenario says so");
   if (ending?.result === "dead") throw new atomix.Dead("the scenario says so");
   if (ending?.result === "postpone") throw new atomix.Postpone("the scenario says so", { after: 1 });
-  return ending?.value ?? undefined;
+  // The runner sends `null` for no value.
+  return (ending?.value as string | null | undefined) ?? undefined;
 }
 
 async function call(command: Command, send: Send, context: Context): Promise<unknown> {
@@ -121,21 +122,26 @@ async function call(command: Command, send: Send, context: Context): Promise<unk
     case "get":
       return map.get(command.key);
     case "put":
-      return void (await map.put(command.key, command.value));
+      await map.put(command.key, command.value);
+      return null;
     case "add":
-      return void (await counter.add());
+      await counter.add();
+      return null;
     case "update":
-      return void (await users.update(command.key, withNote(command.note)));
+      await users.update(command.key, withNote(command.note));
+      return null;
     case "submit":
-      return void (await tasks.submit(command.task));
+      await tasks.submit(command.task);
+      return null;
     case "publish":
       return topic.publish(command.message);
     case "transact":
       return client.transact((transaction) => transact(transaction, context));
     case "lock":
-      return void (await client
+      await client
         .lock(`${path}/lock`)
-        .run((guard) => serve({ scope: "lock", token: Number(guard.token) }, { ...context, guard })));
+        .run((guard) => serve({ scope: "lock", token: Number(guard.token) }, { ...context, guard }));
+      return null;
     case "work":
       return tasks.work(handle, { concurrency: command.concurrency, undo: command.undo ? undo : undefined });
     case "progress":
@@ -178,7 +184,8 @@ async function callResource(command: Command, context: Context): Promise<unknown
     case "set_permits":
       return client.semaphore(`${path}/semaphore`, 1).setPermits(command.permits);
     case "schedule":
-      return void (await tasks.schedule("s", { every: 1000 }, "tick"));
+      await tasks.schedule("s", { every: 1000 }, "tick");
+      return null;
     case "acquire_all": {
       const { isPermitted, limits } = await atomix.RateLimiter.tryAcquireAll([
         [limiter("requests"), key, command.requests],
@@ -215,7 +222,10 @@ async function stream({ op, after, id }: Command, send: Send): Promise<void> {
     }
   } else if (op === "view") {
     await using view = await map.view();
-    for (; ; await view.changed()) send(Object.fromEntries(view));
+    for (;;) {
+      send(Object.fromEntries(view));
+      await view.changed();
+    }
   } else if (op === "subscribe") {
     const messages = await topic.subscribe({ onGap: () => send(["gap"]) });
     send(["subscribed"]);

@@ -14,7 +14,8 @@ test("a process exits without closing its client, once it holds and awaits nothi
   const path = uniquePath();
   await using program = Program.withClient(
     server.url,
-    `const [map, tasks, stop] = [atomix.map("${path}/map"), atomix.taskQueue("${path}/tasks"), new AbortController()];
+    `const [map, tasks] = [atomix.map("${path}/map"), atomix.taskQueue("${path}/tasks")];
+    const stop = new AbortController();
     await atomix.lock("${path}/lock").run(() => map.put("a", 1));
     for await (const event of await map.watch()) break;
     (await map.view()).close();
@@ -35,7 +36,7 @@ test("a process that only waits for the loss of its lock remains alive", PATIENT
   await using program = Program.withClient(
     server.url,
     `process.on("SIGUSR2", () => atomix.close());
-    const work = ({ signal }) => new Promise((resolve) => (signal.addEventListener("abort", resolve), console.log("held")));
+    const work = ({ signal }) => new Promise((resolve) => (signal.onabort = resolve, console.log("held")));
     await atomix.lock("${lock.path}").run(work).catch((error) => console.log(error.name));`,
   );
   assert.equal(await program.line(), "held");

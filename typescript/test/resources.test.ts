@@ -80,10 +80,11 @@ test("a view never shows a part of a transaction", PATIENT, async () => {
   })();
   await until(() => map.has(keys[0] ?? ""));
   await using view = await map.view();
-  for (; ; await view.changed()) {
+  for (;;) {
     const rounds = new Set(Array.from(view, ([, round]) => round));
     assert.deepEqual([view.size, rounds.size, view.isStale], [keys.length, 1, false]);
     if (rounds.has(12)) break;
+    await view.changed();
   }
   await writing;
   // With this many reads, a transaction no longer checks all of the earlier ones each time.

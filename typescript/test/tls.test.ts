@@ -18,8 +18,12 @@ test("a private CA, client certificates and tokens work, and can be rotated", PA
     run(`cert init prod --dir ${name}`);
     run(`cert client operator --dir ${name}`);
   }
-  const serve = `serve --data-dir data --listen ${address} --bootstrap ${address} --http ${urls} --tls-ca-key ours/ca.key`;
-  await using _server = new Program([BINARY, ...serve.split(" ")], {}, folder.path);
+  const serve = `serve --data-dir data --listen ${address} --bootstrap ${address} --http ${urls} `;
+  await using _server = new Program(
+    [BINARY, ...serve.split(" "), "--tls-ca-key=ours/ca.key"],
+    {},
+    folder.path,
+  );
   await using operator = new Client({ urls, ca, cert, key, timeout: 120_000 });
   await operator.counter("/count").add();
 

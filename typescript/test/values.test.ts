@@ -77,6 +77,17 @@ test("a schema checks reads and writes, and may not change a value", PATIENT, as
   );
 });
 
+const Order = z.object({
+  big: z.bigint(),
+  some: z.null(),
+  price: z.number(),
+  ratio: z.number(),
+  pair: z.array(z.number()),
+  byId: z.record(z.string(), z.number()),
+  lines: z.array(z.object({ sku: z.string(), weight: z.number() })),
+  old: z.number().optional(),
+});
+
 test("an update keeps stored types and unknown fields", PATIENT, async () => {
   const [f64, f32] = [($f64: string) => ({ $f64 }), ($f32: string) => ({ $f32 })];
   const path = uniquePath();
@@ -93,16 +104,6 @@ test("an update keeps stored types and unknown fields", PATIENT, async () => {
     byId: { $map: [[7, f64("1.0")]] },
     lines,
     old: 1,
-  });
-  const Order = z.object({
-    big: z.bigint(),
-    some: z.null(),
-    price: z.number(),
-    ratio: z.number(),
-    pair: z.array(z.number()),
-    byId: z.record(z.string(), z.number()),
-    lines: z.array(z.object({ sku: z.string(), weight: z.number() })),
-    old: z.number().optional(),
   });
   const order = atomix.value(path, Order);
   await order.update((it) => {

@@ -44,7 +44,10 @@ async function redis(): Promise<Calls> {
     get: () => client.get("key"),
     fill: (count) => queue.addBulk(Array.from({ length: count }, () => ({ name: "task", data: VALUE }))),
     drain: async (count) => {
-      const handler = ({ data }: { data: unknown }) => Promise.resolve(assert.equal(data, VALUE));
+      const handler = ({ data }: { data: unknown }) => {
+        assert.equal(data, VALUE);
+        return Promise.resolve();
+      };
       const worker = new Worker("tasks", handler, { connection, concurrency: HANDLERS });
       await new Promise<void>((resolve, reject) => {
         worker.on("completed", () => --count === 0 && resolve()).on("failed", (_, error) => reject(error));

@@ -59,7 +59,7 @@ function median(costs: Cost[], figure: keyof Cost): string {
 using folder = temporaryFolder();
 const [native = "", http = "", redisAddress = ""] = await freeAddresses(3);
 const serve = `serve --data-dir data --listen ${native} --bootstrap ${native} --http ${http}`;
-const flags = `--bind 127.0.0.1 --port ${redisAddress.replace(/.*:/, "")} --appendonly yes --appendfsync always`;
+const flags = `--bind ${redisAddress.replace(":", " --port ")} --appendonly yes --appendfsync always`;
 await using atomix = new Program([BINARY, ...serve.split(" ")], {}, folder.path);
 await using redis = new Program(["redis-server", ...flags.split(" "), "--save", ""], {}, folder.path);
 while (!(await redis.line()).includes("Ready to accept"));

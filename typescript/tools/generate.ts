@@ -6,7 +6,16 @@ import openapiTS, { astToString, type OpenAPI3, type SchemaObject } from "openap
 import { format } from "prettier";
 
 await using server = await startServer();
-const api = (await (await fetch(`${server.url}/v1/openapi.json`)).json()) as OpenAPI3;
+/** Sorts the alternatives of a type, so that their order in the server's source doesn't matter. */
+function sorted(key: string, value: unknown): unknown {
+  if (!["enum", "oneOf"].includes(key) || !Array.isArray(value)) return value;
+  const nameOf = (item: { title?: string } | string) =>
+    typeof item === "string" ? item : (item.title ?? "");
+  return (value as ({ title?: string } | string)[]).toSorted((a, b) =>
+    nameOf(a).localeCompare(nameOf(b), "en"),
+  );
+}
+const api = JSON.parse(await (await fetch(`${server.url}/v1/openapi.json`)).text(), sorted) as OpenAPI3;
 
 const sources = readdirSync("src", { recursive: true, encoding: "utf8" }).filter((it) => it.endsWith(".ts"));
 const code = sources.map((name) => readFileSync(`src/${name}`, "utf8")).join("");

@@ -62,7 +62,11 @@ function mapCalls({ path, key, value, count }: Work): Calls {
       watch.close();
       return entries === count;
     },
-    WriteKeys: () => client.transact((it) => keys().every((key) => (map.within(it).put(key, value), true))),
+    WriteKeys: () =>
+      client.transact((it) => {
+        for (const key of keys()) map.within(it).put(key, value);
+        return true;
+      }),
     ReadKeys: () =>
       client.transact(async (it) => (await map.within(it).getMany(keys())).every((it) => it === value)),
     AddToCounters: async () => {

@@ -231,7 +231,8 @@ export class JournalReader<V> {
         await work(transaction, page);
       };
       try {
-        return await Transaction.run(link, commit, options);
+        await Transaction.run(link, commit, options);
+        return;
       } catch (error) {
         if (!(error instanceof AtomixError)) throw error;
         // A condition of `work` may only be false because another instance has processed the page.

@@ -57,7 +57,7 @@ export function statusOf<T, R, P>(codecs: Codecs<T, R, P>, status: Wire["TaskSta
     error: status.error ?? undefined,
     progress: progress === undefined ? undefined : codecs.progress.decode(progress),
     result: result === undefined ? undefined : codecs.result.decode(result),
-    noResult: status.no_result ?? undefined,
+    noResult: status.no_result,
     undo: undo ? { isDone: undo.done, attempts: undo.attempts, error: undo.error ?? undefined } : undefined,
   };
 }

@@ -14,6 +14,7 @@ interface Registry {
 
 const REGISTRY = Symbol.for("opentelemetry.js.api.1");
 const CURRENT_SPAN = Symbol.for("OpenTelemetry Context Key SPAN");
+// eslint-disable-next-line @typescript-eslint/no-unsafe-enum-assignment -- Only types are imported.
 const [PRODUCER, CONSUMER, ERROR] = [3, 4, 2] as [otel.SpanKind, otel.SpanKind, otel.SpanStatusCode];
 const TRACEPARENT = /^(?!ff)[\da-f]{2}-(?!0{32})([\da-f]{32})-(?!0{16})([\da-f]{16})-([\da-f]{2})/;
 /** The servers' limit for a task's headers, less some room for the trace context. */

@@ -21,10 +21,12 @@ const MAX_TAKES = 64;
 /** The delay before a task runs again if its last attempt failed through no fault of its own. */
 const POSTPONEMENT = 5000;
 
-// eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- A handler doesn't have to return a result.
+// eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- A result is optional.
+type Returned<R> = R | void;
+
 export type Handler<T, R = unknown, P = unknown> = (
   attempt: Attempt<T, R, P>,
-) => R | void | Promise<R | void>;
+) => Returned<R> | Promise<Returned<R>>;
 
 export interface WorkOptions<T, R = unknown, P = unknown> extends StopOptions {
   /** The most handlers that run at once. The default is 1. */

@@ -29,7 +29,7 @@ export class Codec<T> {
   readonly #path: string;
 
   constructor(path: string, schema?: Schema<T>) {
-    if (schema !== undefined && !("~standard" in Object(schema))) {
+    if (schema !== undefined && !("~standard" in (Object(schema) as object))) {
       throw new TypeError(`the schema for ${path} must be a Standard Schema validator, such as one from Zod`);
     }
     this.#schema = schema;

@@ -62,7 +62,7 @@ function merge(value: unknown, part: Part, isSame: boolean): Json {
   if (Array.isArray(value)) return mergeList(value, part, isSame);
   const [stored, known] = [fieldsOf(part.stored), fieldsOf(part.known)];
   if (isPlainObject(value)) {
-    return mergeObject(value, stored ?? new Map(), isSame ? known : undefined, part);
+    return mergeObject(value, stored ?? (new Map() as Fields), isSame ? known : undefined, part);
   }
   const json = tag(value);
   if (part.stored === undefined) return json;
@@ -125,8 +125,8 @@ function mergeList(values: unknown[], part: Part, isSame: boolean): Json {
   });
   if (hasNewItems && [...unclaimed.values()].flat().some(hasUnknownFields)) {
     throw new NotDone(
-      "a list has lost an item with fields that the schema doesn't know, and has gained one that may be its " +
-        "copy: copy items with `{ ...item }`, or remove and add them in separate updates",
+      "a list has lost an item with fields that the schema doesn't know, and has gained one that may be " +
+        "its copy: copy items with `{ ...item }`, or remove and add them in separate updates",
     );
   }
   return merged;
