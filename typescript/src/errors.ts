@@ -66,6 +66,8 @@ export class Closed extends NotDone {
  */
 export class Undecodable extends NotDone {
   override name = "Undecodable";
+  /** The position of the value, if it is a journal's item. To skip the item, continue after it. */
+  declare readonly position?: string;
 }
 
 /** A subscriber may have missed messages. To continue with later ones, pass `onGap` to `subscribe`. */

@@ -114,7 +114,7 @@ async function serve(greeting: object, context: Context = {}): Promise<unknown> 
   if (ending?.result === "dead") throw new atomix.Dead("the scenario says so");
   if (ending?.result === "postpone") throw new atomix.Postpone("the scenario says so", { after: 1 });
   // The runner sends `null` for no value.
-  return (ending?.value as string | null | undefined) ?? undefined;
+  return typeof ending?.value === "string" ? ending.value : undefined;
 }
 
 async function call(command: Command, send: Send, context: Context): Promise<unknown> {
@@ -230,7 +230,7 @@ async function stream({ op, after, id }: Command, send: Send): Promise<void> {
     const messages = await topic.subscribe({ onGap: () => send(["gap"]) });
     send(["subscribed"]);
     for await (const message of messages) send(["message", message]);
-  } else if (id) {
+  } else if (op === "follow_task") {
     for await (const { outcome = "pending", progress = null } of await tasks.follow(id))
       send([outcome, progress]);
   } else {

@@ -94,7 +94,10 @@ test("the type declarations work in both module systems", PATIENT, () => {
       await atomix.map<number>("/a").put("a", "b");
       return atomix.map<number>("/a").get("a");
     }`;
-  const options = "--noEmit --strict --target es2022 --module node16 --types node --typeRoots".split(" ");
+  const options =
+    "--noEmit --strict --lib es2022 --skipDefaultLibCheck --module node16 --types node --typeRoots".split(
+      " ",
+    );
   const files = [write("types.mts", code), write("types.cts", code)];
   run(
     process.execPath,

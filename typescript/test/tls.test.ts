@@ -18,7 +18,7 @@ test("a private CA, client certificates and tokens work, and can be rotated", PA
     run(`cert init prod --dir ${name}`);
     run(`cert client operator --dir ${name}`);
   }
-  const serve = `serve --data-dir data --listen ${address} --bootstrap ${address} --http ${urls} `;
+  const serve = `serve --data-dir data --listen ${address} --bootstrap ${address} --http ${urls}`;
   await using _server = new Program(
     [BINARY, ...serve.split(" "), "--tls-ca-key=ours/ca.key"],
     {},

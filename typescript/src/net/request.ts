@@ -106,7 +106,8 @@ export class Reply {
   /** Returns the error for this response, on the assumption that no attempt has taken effect unnoticed. */
   toError({ method, route }: Request): AtomixError {
     const message = `${method} ${route}: ${this.detail}`;
-    const code = this.problem?.reason ?? this.problem?.code;
+    const code =
+      this.problem?.reason ?? this.problem?.code ?? (this.status === 413 ? "too-large" : undefined);
     if (code === "dropped") return new Dropped(message, String(this.problem?.position));
     if (this.problem?.effect === "done") return new ResultLost(message, { code });
     if (code === "lost") return new Lost(message, "not-done");

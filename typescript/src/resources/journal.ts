@@ -1,4 +1,4 @@
-import { AtomixError, Closed, Conflict, Unavailable, Unknown, Unmet } from "../errors.js";
+import { AtomixError, Closed, Conflict, Unavailable, Undecodable, Unknown, Unmet } from "../errors.js";
 import type { CallOptions, Link } from "../link.js";
 import type { Query, Reply } from "../net/request.js";
 import { checkFunction, type WaitOptions } from "../sessions/guard.js";
@@ -177,11 +177,18 @@ export class Journal<V> extends Handle {
     let page!: Wire["JournalPage"];
     const hasItems = (reply: Reply): boolean => (page = reply.as("JournalPage")).items.length > 0;
     await this.link.poll(`journals/items${this.path}`, query, until, signals, hasItems);
-    const items = page.items.map((it) => ({
-      position: it.position,
-      age: it.age_ms,
-      value: this.#codec.decode(it.value),
-    }));
+    const items: Item<V>[] = [];
+    for (const { position, age_ms: age, value } of page.items) {
+      try {
+        items.push({ position, age, value: this.#codec.decode(value) });
+      } catch (error) {
+        const end = items.at(-1)?.position;
+        if (end === undefined)
+          throw error instanceof Undecodable ? Object.assign(error, { position }) : error;
+        // Deliver the items before this one.
+        return { ...page, items, end, remaining: page.remaining + page.items.length - items.length };
+      }
+    }
     return { ...page, items };
   }
 }
@@ -236,9 +243,9 @@ export class JournalReader<V> {
       } catch (error) {
         if (!(error instanceof AtomixError)) throw error;
         // A condition of `work` may only be false because another instance has processed the page.
-        const isOvertaken = error instanceof Unmet && (await this.status(options)).position !== page.after;
-        if (isOvertaken || error.code === "reader-moved") return;
-        if (![Conflict, Unavailable, Unknown].some((kind) => error instanceof kind)) throw error;
+        const isRejected = error instanceof Unmet || error.code === "reader-moved";
+        if (isRejected && (await this.status(options)).position !== page.after) return;
+        if (![Conflict, Unavailable, Undecodable, Unknown].some((kind) => error instanceof kind)) throw error;
       }
     }
   }

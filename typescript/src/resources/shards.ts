@@ -186,7 +186,7 @@ class Member {
     if (!membership || !session) return;
     const query = { grant: membership.grant?.grant, restart: true };
     const restart = { method: "DELETE", route: `shards/members${this.#path}`, query } as const;
-    await happens(session.giveBack(membership, restart).catch(ignore), CLOSING_TIME);
+    await happens(session.giveBack(membership, () => session.insist(restart)).catch(ignore), CLOSING_TIME);
     await session.close();
   }
 

@@ -90,15 +90,15 @@ export class Session {
   }
 
   /**
-   * Withdraws a request or releases a grant, or sends `report` instead. This continues in the background
+   * Withdraws a request or releases a grant, or runs `report` instead. This continues in the background
    * throughout any outage.
    */
-  giveBack(holding: Holding, report?: Request): Promise<void> {
+  giveBack(holding: Holding, report?: () => Promise<unknown>): Promise<void> {
     const work = async (): Promise<void> => {
       holding.end();
       if (holding.writes.size > 0) await Promise.allSettled(holding.writes);
       try {
-        await (report ? this.insist(report) : this.release(holding));
+        await (report ? report() : this.release(holding));
       } catch (error) {
         const isLost = report && (error instanceof Lost || this.isEnded);
         if (isLost) holding.lose("the cluster had taken it away before its result arrived", true);

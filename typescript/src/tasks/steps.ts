@@ -2,7 +2,7 @@
 // repeat.
 
 import { randomUUID } from "node:crypto";
-import { AtomixError, messageOf } from "../errors.js";
+import { AtomixError, Lost, messageOf } from "../errors.js";
 import type { Link } from "../link.js";
 import type { Query, Reply, Request } from "../net/request.js";
 import { type Transaction, Within } from "../resources/transaction.js";
@@ -48,16 +48,19 @@ export class Steps {
         ));
       }
     };
-    let committed: Json | undefined;
+    let [isInTransaction, committed]: [boolean, Json?] = [false];
     const within = (transaction: Transaction): { done(output: T): void } => ({
       done: (output) => {
         const { path } = new Within(transaction, { link, path: holding.path });
         const value = encode(output);
         transaction.add({ op: "tasks step", path, token: this.#token, name, value }, ignore);
+        isInTransaction = true;
         transaction.afterCommit.push(() => (committed = value));
       },
     });
-    const output = await work({ key: begun.key, within });
+    const output = await (async () => work({ key: begun.key, within }))().catch((error: unknown) => {
+      throw this.#judge(error, isInTransaction);
+    });
     if (committed !== undefined) return codec.decode(committed);
     // The first output that was stored wins, so the response may have a different one.
     const reply = await this.#send("POST", "finish-step", { query: { name }, body: encode(output) });
@@ -100,10 +103,15 @@ export class Steps {
         link.transport.send({ ...details, method, route, query, signals: [holding.signal] }),
       );
     } catch (error) {
-      const code = error instanceof AtomixError ? error.code : undefined;
-      if (code === "lost") holding.lose("the cluster has taken it away");
-      const isPermanent = code === "permanent" || (code === "too-large" && aspect === "finish-step");
-      throw isPermanent ? (this.verdict ??= new Dead(messageOf(error), { cause: error })) : error;
+      if (error instanceof Lost) holding.lose("the cluster has taken it away");
+      throw this.#judge(error, aspect === "finish-step");
     }
+  }
+
+  /** Makes an error permanent if a retry would repeat the step's work, only to fail in the same way. */
+  #judge(error: unknown, hasOutput: boolean): unknown {
+    const code = error instanceof AtomixError ? error.code : undefined;
+    const isPermanent = code === "permanent" || (code === "too-large" && hasOutput);
+    return isPermanent ? (this.verdict ??= new Dead(messageOf(error), { cause: error })) : error;
   }
 }

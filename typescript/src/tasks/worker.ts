@@ -1,13 +1,13 @@
 // Takes tasks from a queue, runs a handler for each one, and reports how it ended.
 
 import { inspect } from "node:util";
-import { AtomixError, Lost, messageOf, Undecodable } from "../errors.js";
+import { AtomixError, Lost, messageOf, NotDone, Undecodable } from "../errors.js";
 import type { Link } from "../link.js";
 import type { Query } from "../net/request.js";
 import { checkFunction } from "../sessions/guard.js";
 import { Holding } from "../sessions/holding.js";
 import { underGuard } from "../sessions/scope.js";
-import { CLOSING_TIME } from "../sessions/session.js";
+import { CLOSING_TIME, type Session } from "../sessions/session.js";
 import { onGuardLoss, type StopOptions, untilStopped } from "../sessions/stopping.js";
 import { duration, happens, ignore, sleep } from "../time.js";
 import { Attempt, type Codecs, resultOf } from "./attempt.js";
@@ -63,13 +63,28 @@ function endingOf(error: unknown, holding: Holding, hasBegun: boolean): Ending {
       body: { reason: text },
     };
   }
-  const isPermanent = error instanceof Dead || (error instanceof AtomixError && error.code === "permanent");
+
   const body = {
     error: text,
-    retry: !isPermanent,
+    retry: !(error instanceof Dead),
     retry_after_ms: error instanceof Retry ? error.after : undefined,
   };
   return { result: hasBegun ? "failed" : "unreadable", route: "fail", body };
+}
+
+async function report(session: Session, { path, grant }: Holding, ending: Ending): Promise<void> {
+  const query = { grant: grant?.grant, ...ending.query };
+  const request = { method: "POST", route: `tasks/${ending.route}${path}`, query } as const;
+  try {
+    await session.insist({ ...request, body: ending.body });
+  } catch (error) {
+    // A proxy may reject a result, which must not make its task run again.
+    if (!(error instanceof NotDone) || ending.route !== "done" || !ending.body) throw error;
+    await session.insist({
+      ...request,
+      body: error.code === "too-large" ? { dropped: "too-large" } : undefined,
+    });
+  }
 }
 
 export class Worker<T, R, P> {
@@ -172,7 +187,8 @@ export class Worker<T, R, P> {
   }
 
   async #handle(holding: Holding, stopping: AbortSignal): Promise<void> {
-    const { task, attempt = 1, headers, grant } = holding.grant ?? {};
+    const { task, attempt, headers } = holding.grant ?? {};
+    const { session } = holding;
     const span = Span.processing(this.path, headers ?? {});
     span.set("messaging.message.id", String(task));
     span.set("atomix.attempt", attempt ?? 1);
@@ -188,13 +204,8 @@ export class Worker<T, R, P> {
         // commit.
         result = "lost";
         await this.link.grants.release(holding);
-      } else if (holding.session) {
-        const request = { route: `tasks/${ending.route}${this.path}`, query: { grant, ...ending.query } };
-        const reporting = holding.session.giveBack(holding, {
-          method: "POST",
-          ...request,
-          body: ending.body,
-        });
+      } else if (session) {
+        const reporting = session.giveBack(holding, () => report(session, holding, ending));
         if (!(await happens(reporting, this.link.settings.timeout))) warn("its result isn't confirmed yet");
       }
     } catch (error) {
@@ -202,7 +213,7 @@ export class Worker<T, R, P> {
       warn(`couldn't report its result: ${messageOf(error)}`);
       // A lost task holds up its group until it is released. Any other would run again at once, so leave that
       // to a later renewal.
-      if (error instanceof Lost) await happens(holding.session?.release(holding).catch(ignore), CLOSING_TIME);
+      if (error instanceof Lost) await happens(session?.release(holding).catch(ignore), CLOSING_TIME);
     }
     span.set("atomix.result", result);
     if (["failed", "unreadable", "lost"].includes(result)) span.fail(result);
