@@ -5,6 +5,7 @@ operation per line, and responds with the latencies of its calls, or with `null`
 the operation. All lines are JSON.
 """
 
+import itertools
 import json
 import sys
 import time
@@ -13,12 +14,13 @@ from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass
 from typing import Any, TypeAlias
 
-from atomix_client import Client, Transaction
+from atomix_client import Attempt, Client, Transaction
 
 # These match the constants in xtask/bench/src/peers/width.
 LEAST_CALLS = 3
 PLENTY = 1_000_000_000
 BURST = 1_000_000
+READER = "reader"
 TIMEOUT = 60
 
 # Makes one call, and returns whether its result was right.
@@ -91,6 +93,12 @@ def coordination_calls(client: Client, work: Work) -> dict[str, Call]:
     lock, semaphore = client.lock(path), client.semaphore(path, PLENTY)
     election, group = client.election(path, str), client.group(path, str)
     limiter = client.rate_limiter(path, 1, 60, burst=BURST)
+    requests = client.rate_limiter(f"{path}/requests", 1, 60, burst=BURST)
+
+    def metered_call() -> bool:
+        decision = limiter.try_acquire_all([(requests, work.key, 1), (limiter, work.key, 2)])
+        limiter.settle(work.key, estimated=2, actual=1)
+        return decision.is_permitted
 
     def hold(claim: AbstractContextManager[Any]) -> bool:
         with claim as grant:
@@ -104,6 +112,7 @@ def coordination_calls(client: Client, work: Work) -> dict[str, Call]:
         "Join": lambda: hold(group.join(work.value)),
         "Members": lambda: len(group.members()) == work.count,
         "RateLimit": lambda: limiter.try_acquire(work.key).is_permitted,
+        "MeteredCall": metered_call,
     }
 
 
@@ -134,12 +143,64 @@ def other_calls(client: Client, work: Work, stack: ExitStack) -> dict[str, Call]
         "Abort": lambda: tasks.submit(value, key=key).is_new and tasks.abort_by_key(key),
         "Take": take,
         "Complete": lambda: tasks.submit_and_wait(value, timeout=TIMEOUT) == "done",
+        "AwaitResult": lambda: tasks.submit_for_result(value, str, timeout=TIMEOUT, keep_result=60) == value,
     }
+
+
+def journal_calls(client: Client, work: Work) -> dict[str, Call]:
+    if work.operation not in ("Append", "AppendToFollower", "ReadJournal", "RewindAndAdvance"):
+        return {}
+    journal = client.journal(work.path, str)
+    follower, reader = journal.follow("now"), journal.reader(READER)
+
+    def read() -> bool:
+        pages = [journal.read(limit=4096)]
+        while pages[-1].remaining:
+            pages.append(journal.read(pages[-1].end, limit=4096))
+        return sum(len(page.items) for page in pages) == work.count
+
+    def rewind_and_advance() -> bool:
+        reader.rewind("beginning")
+        reader.advance(page := reader.read(limit=1))
+        return len(page.items) == 1
+
+    return {
+        "Append": lambda: journal.append(work.value) > follower.position,
+        "AppendToFollower": lambda: journal.append(work.value) == follower.next(TIMEOUT).position,
+        "ReadJournal": read,
+        "RewindAndAdvance": rewind_and_advance,
+    }
+
+
+def attempt_calls(client: Client, work: Work, stack: ExitStack) -> dict[str, Call]:
+    tasks, value, calls = client.task_queue(work.path, str), work.value, itertools.count()
+    block = stack.enter_context(ExitStack())
+    attempts: list[Attempt[str]] = []
+
+    def current(call: int) -> Attempt[str]:
+        if call % min(500, 700_000 // len(value)) == 0:
+            block.close()
+            tasks.submit("")
+            attempt = tasks.take(TIMEOUT)
+            assert attempt
+            attempts[:] = [block.enter_context(attempt)]
+        return attempts[0]
+
+    def step() -> bool:
+        call = next(calls)
+        return current(call).step(str(call), lambda _: value, str) == value
+
+    def progress() -> bool:
+        current(next(calls)).progress(value)
+        return True
+
+    return {"RunStep": step, "Progress": progress}
 
 
 def atomix_calls(client: Client, work: Work, stack: ExitStack) -> dict[str, Call]:
     """Returns the calls by their operation. A handle costs nothing until it is used."""
-    data = map_calls(client, work, stack) | transaction_calls(client, work)
+    data = map_calls(client, work, stack) | transaction_calls(client, work) | journal_calls(client, work)
+    data |= attempt_calls(client, work, stack)
     return data | coordination_calls(client, work) | other_calls(client, work, stack)
 
 

@@ -97,7 +97,7 @@ pub fn check_arguments(words: &[String]) -> Result<(), String> {
 }
 
 fn parse(words: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
-    let atomix = command_line_for(words.get(1));
+    let atomix = command_line_for(&words);
     let words = move_after_command(&atomix, words);
     atomix.try_get_matches_from(words)
 }
@@ -204,6 +204,7 @@ async fn execute(
         Command::Barrier(args) => coordination::run_barrier(args).await?,
         Command::Latch(args) => coordination::run_latch(args).await?,
         Command::Topic(args) => topic::run(args).await?,
+        Command::Journal(args) => crate::resources::journal::run(args).await?,
         Command::Delete { at, force, recursive: false } => management::delete(&at, force).await?,
         Command::Delete { at, force, recursive: true } => management::delete_folder(&at, force).await?,
         Command::Export(args) => transfer::export::run(&args).await?,

@@ -3,7 +3,9 @@
 //! The list of routes comes from the OpenAPI description, so new routes are covered automatically. When the
 //! tests run at full size, each route is also tried with every combination of its other options.
 
-use atomix::collections::queue::TaskOptions;
+use atomix::collections::queue::op::SetUndoHandler;
+use atomix::collections::queue::{Queue, TaskOptions};
+use atomix::resource::{Handle, Sharing};
 use atomix::{Atomix, Fencing as _, FencingToken, QueueSettings};
 use serde_json::{Value, json};
 
@@ -43,14 +45,17 @@ const CURRENT: &str = "current";
 /// Returns each route that has a parameter, with all ways to call it without that parameter.
 async fn routes_with(http: &Http, option: &str) -> Vec<Vec<Request>> {
     let description = http.get("/v1/openapi.json").await.ok();
+    let position = prepare_journal(http).await;
     let mut routes = Vec::new();
     for (path, item) in description["paths"].as_object().unwrap() {
         for (method, operation) in item.as_object().unwrap() {
             let parameters = operation["parameters"].as_array().map_or(&[][..], Vec::as_slice);
             let has = |name: &str| parameters.iter().any(|parameter| parameter["name"] == name);
             // The tests in `holding` have the routes that need a session. Those in `rate_limiters` have the
-            // route that recognizes a retry without replaying its response.
-            if !has(option) || has("Atomix-Session") || path.starts_with("/v1/rate-limiters/acquire/") {
+            // routes that recognize a retry without replaying its response, and a step needs a task too.
+            let is_special =
+                ["/v1/rate-limiters/acquire", "/v1/tasks/begin-step/"].iter().any(|it| path.starts_with(it));
+            if !has(option) || has("Atomix-Session") || is_special {
                 continue;
             }
             let mut uris = vec![path.replace("{path}", operation["tags"][0].as_str().unwrap()) + "?"];
@@ -62,6 +67,8 @@ async fn routes_with(http: &Http, option: &str) -> Vec<Vec<Request>> {
                 }
                 let value = if name.ends_with("_ms") {
                     json!(600_000)
+                } else if path.starts_with("/v1/journals/") && name != "reader" {
+                    position.clone()
                 } else {
                     sample(&description, &parameter["schema"])
                 };
@@ -101,6 +108,9 @@ fn bodies(description: &Value, operation: &Value) -> impl Iterator<Item = String
             Some("Transaction") => {
                 vec![json!({"then": [{"op": "long add", "path": "/numbers", "value": 1}]})]
             }
+            Some("JournalRetention") => {
+                vec![json!({"max_age_ms": 86_400_000, "max_bytes": 2 << 20, "when_full": "reject"})]
+            }
             // The prepared state has the number 1.
             _ => vec![Some(sample(description, schema)).filter(|body| *body != 1).unwrap_or(json!(2))],
         },
@@ -110,6 +120,14 @@ fn bodies(description: &Value, operation: &Value) -> impl Iterator<Item = String
 
 const TEXT_KEY: &str = "maps?key=1&json_key=false";
 const JSON_KEY: &str = "maps?key=1&json_key=true";
+
+/// Creates a journal and a reader, or restores their settings. Returns the reader's position.
+async fn prepare_journal(http: &Http) -> Value {
+    let retention = json!({"max_age_ms": 86_400_000, "max_bytes": 1 << 20, "when_full": "reject"});
+    http.post("/v1/journals/create/journals", &retention).await.ok();
+    http.put("/v1/journals/retention/journals", &retention).await.ok();
+    http.put("/v1/journals/reader/journals?reader=1", "").await.ok()["position"].take()
+}
 
 /// Gives each kind of data a value, or removes the values.
 async fn prepare(http: &Http, has_values: bool) {
@@ -134,6 +152,7 @@ async fn prepare(http: &Http, has_values: bool) {
     http.put("/v1/numbers/value/numbers", 1).await.ok();
     http.post("/v1/queues/push/queues", 1).await.ok();
     http.put("/v1/tasks/settings/tasks", json!({})).await.ok();
+    prepare_journal(http).await;
 }
 
 /// Returns all that the routes can change, with versions.
@@ -146,11 +165,12 @@ async fn state(http: &Http) -> Value {
         "/v1/numbers/value/numbers".into(),
         "/v1/multimaps/entries/multimaps".into(),
         "/v1/semaphores/permits/semaphores".into(),
+        "/v1/journals/latest/journals?limit=1".into(),
         "/v1/queues/counts/queues".into(),
         "/v1/tasks/counts/tasks".into(),
     ] {
         let mut reply = http.get(&uri).await;
-        for changing_with_time in ["longest_wait_ms", "resumes_in_ms"] {
+        for changing_with_time in ["longest_wait_ms", "resumes_in_ms", "items"] {
             reply.json.as_object_mut().and_then(|fields| fields.remove(changing_with_time));
         }
         assert!(reply.status == 200 || !uri.contains("counts"), "{uri}: {reply:?}");
@@ -270,14 +290,26 @@ async fn each_write_with_a_key_takes_effect_once() {
 
 /// If a URI names a task by its id, creates a task that fits the route. Returns the URI with that id.
 async fn with_task(atomix: &Atomix, uri: &str) -> String {
+    if uri.contains("/undo-handler/") {
+        add_undo_handler(atomix, "/tasks").await;
+    }
     let Some(uri) = uri.strip_suffix("&id=1") else { return uri.into() };
     let path = format!("/tasks-{}", uri.split('/').nth(3).unwrap());
     let tasks = atomix.task_queue::<u8>(&path, QueueSettings::default().attempts(1)).await.unwrap();
     let id = tasks.submit_with(&1, TaskOptions::new()).await.unwrap().id;
-    if uri.contains("/revive/") || uri.contains("/discard/") {
+    if uri.contains("/skip-undo/") {
+        add_undo_handler(atomix, &path).await;
+    }
+    if ["/revive/", "/discard/", "/skip-undo/"].iter().any(|action| uri.contains(action)) {
         tasks.take().await.unwrap().fail("a test").await.unwrap();
     }
     format!("{}&id={}", uri.replace("/tasks?", &format!("{path}?")), id.0)
+}
+
+async fn add_undo_handler(atomix: &Atomix, path: &str) {
+    let session = atomix.session().await.unwrap();
+    let queue = Handle::<Queue>::open(&session, path, &None, Sharing::Shared).await.unwrap();
+    queue.command(&SetUndoHandler { is_on: true }).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -340,6 +372,10 @@ async fn each_stream_resumes_at_each_of_its_ids_without_a_loss() {
     let mut candidacy = None;
     for route in routes_with(&http, "Last-Event-ID").await {
         let uri = &route[0].uri;
+        // A task's stream starts over with its current status instead.
+        if uri.starts_with("/v1/tasks/") {
+            continue;
+        }
         let mut first = http.events(uri).await;
         first.expect("ready").await;
         let mut ids = vec![first.last_id.clone()];
@@ -358,6 +394,8 @@ async fn each_stream_resumes_at_each_of_its_ids_without_a_loss() {
                 "values" => _ = http.put("/v1/values/value/values", number).await.ok(),
                 "numbers" => _ = http.put("/v1/numbers/value/numbers", number).await.ok(),
                 "topics" => _ = http.post("/v1/topics/messages/topics", number).await.ok(),
+                // An item's age differs between reads, so the tests in `journals` resume these streams.
+                "journals" => break,
                 "elections" if candidacy.take().is_some() => {}
                 "elections" => candidacy = Some(election.on_election().await.unwrap()),
                 "groups" if number % 2 == 0 => _ = group.join().await.unwrap(),

@@ -99,7 +99,8 @@ async fn rights_at_another_prefix_open_no_resource() {
             let mut uri = path.replace("{path}", "secret?");
             for parameter in operation["parameters"].as_array().unwrap() {
                 let is_needed = parameter["required"] == true
-                    || ["id", "grant", "every_ms"].contains(&parameter["name"].as_str().unwrap());
+                    || ["id", "grant", "every_ms"].contains(&parameter["name"].as_str().unwrap())
+                    || (parameter["name"] == "after" && path.contains("/rewind/"));
                 if parameter["in"] == "query" && is_needed {
                     let value = sample(&description, &parameter["schema"]).to_string();
                     uri += &format!("&{}={}", parameter["name"].as_str().unwrap(), value.trim_matches('"'));
@@ -266,4 +267,17 @@ async fn a_reader_can_neither_resize_nor_schedule_nor_change_a_multimap() {
         assert_eq!(reader.send(method, &uri, "1").await.problem(), (403, "forbidden"), "{uri}");
         reader.get(&format!("/v1/{read}")).await.ok();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_with_several_rate_limits_needs_the_right_for_each() {
+    let ruled = Ruled::new().await;
+    let (caller, _) = ruled.caller("writer", &[Right::Write], "/own").await;
+    let rate = atomix::Rate::per_hour(1);
+    let _other = ruled.manager.rate_limiter("/other", rate).await.unwrap();
+    let limit = |path| json!({"path": path, "key": "k", "limit": 1, "period_ms": 3_600_000});
+    let route = "/v1/rate-limiters/acquire-all";
+    let denied = caller.post(route, json!({"limits": [limit("/own"), limit("/other")]})).await;
+    assert_eq!(denied.problem(), (403, "forbidden"));
+    assert_eq!(caller.post(route, json!({"limits": [limit("/own")]})).await.ok()["permitted"], true);
 }

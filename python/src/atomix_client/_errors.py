@@ -21,6 +21,7 @@ class AtomixError(Exception):
         """The HTTP API's error code, such as `"forbidden"`, or `None` if the error has no code."""
         self._is_shortage = code == "full"
         self._is_too_large = False
+        self._is_permanent = False
 
 
 class NotDone(AtomixError):
@@ -73,6 +74,27 @@ class Conflict(NotDone):
     """
 
 
+class Dropped(NotDone):
+    """Raised when a journal has dropped the next item that you would read, instead of skipping it."""
+
+    oldest = 0
+    """The position after which you could read all remaining items. A full, busy journal soon drops more."""
+
+
+class UnknownPosition(NotDone):
+    """Raised when you read after a position that the journal never had.
+
+    This happens if the cluster was restored from an older backup, or the journal was deleted and recreated.
+    """
+
+
+class Moved(NotDone):
+    """Raised when a named reader can't advance, because another instance advanced it or someone rewound it.
+
+    If the advance was part of a transaction, none of its writes were applied. You should read again.
+    """
+
+
 class NotAcquired(NotDone):
     """Raised when a wait for a lock, leadership, or the permits of a semaphore or rate limiter times out."""
 
@@ -100,6 +122,16 @@ class Unknown(AtomixError):
 
 class ResultLost(AtomixError):
     """Raised when a write took effect but its result is unavailable. You should not repeat the write."""
+
+
+class NoResult(AtomixError):
+    """Raised when you ask for the result of a task that has none.
+
+    The message says why: the task is dead or was removed, or its result wasn't kept or couldn't be stored.
+    """
+
+    status: Any = None
+    """The task's `TaskStatus`, which has its ID, its outcome and its last error."""
 
 
 class Lost(AtomixError):
@@ -137,6 +169,8 @@ class Undecodable(AtomixError):
 
     original: Exception | None = None
     """The exception that your codec, your class or a parser raised, if any. It may quote the stored value."""
+    position: int | None = None
+    """If the value is an item of a journal, its position."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         # Leave out `original`, because task frameworks store pickled exceptions.

@@ -1,7 +1,7 @@
 """The result and option types that the synchronous and asyncio APIs share."""
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Generic, Literal, TypeAlias
 
@@ -73,6 +73,23 @@ class Decision:
     """The number of permits that are left for the key."""
     retry_after: float
     """The seconds after which a rejected call succeeds, unless others take the permits. Zero if permitted."""
+    full_after: float | None = field(default=None, compare=False)
+    """The seconds until the bucket is full if no further calls arrive. A 0.2.0 server doesn't report it."""
+
+    def __bool__(self) -> bool:
+        return self.is_permitted
+
+
+@dataclass(frozen=True)
+class JointDecision:
+    """The response to `RateLimiter.try_acquire_all`. It is true if the call is permitted."""
+
+    is_permitted: bool
+    """Whether the call took the permits of all limits. If not, it took none."""
+    retry_after: float
+    """The seconds until all limits have enough permits, unless others take them. Zero if permitted."""
+    limits: tuple[Decision, ...]
+    """The state of each limit, in order. After a rejection, each only says whether it had enough permits."""
 
     def __bool__(self) -> bool:
         return self.is_permitted
@@ -240,6 +257,14 @@ class QueueSettings:
     """The maximum number of tasks in the queue, counting those that are waiting, in progress or dead."""
     rate_limit: tuple[int, Duration] | None = None
     """A pair `(count, period)` that lets all workers together start at most `count` attempts per `period`."""
+    group_concurrency: int | None = None
+    """How many tasks of one group may run at the same time, from 1 (the default) to 1,000.
+
+    The oldest unfinished tasks of a group get these places, even while they are delayed, and can finish in
+    any order. Lowering the number never stops a running task. `None` leaves this setting unchanged.
+    """
+    keep_results: Duration | None = None
+    """How long the queue keeps the result of every task, zero by default. `None` leaves this unchanged."""
 
 
 class Retry(Exception):
@@ -279,6 +304,13 @@ class Dead(Exception):
 
     The task becomes dead even if it has attempts left, and runs again only if you call `TaskQueue.revive`.
     The queue records the exception's message as the task's error.
+    """
+
+
+class Sleeping(BaseException):
+    """The exception with which `Attempt.sleep` stops a handler, so that its worker can postpone the task.
+
+    It isn't a failure, so it doesn't derive from `Exception`. You shouldn't catch it.
     """
 
 

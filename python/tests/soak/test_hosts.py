@@ -113,6 +113,8 @@ def test_gevent_may_patch_at_any_time(prelude: str) -> None:
         calls = [gevent.spawn(atomix.number(PATH).add) for _ in range(200)]
         assert sorted(call.get() for call in calls) == list(range(1, 201))
         assert asyncio._get_running_loop() is None
+        bystander = gevent.spawn(int)
+        assert atomix.number(PATH).get() == 200 and bystander.ready()
 
         lock = atomix.lock(PATH + "/lock")
         with lock:
@@ -214,6 +216,7 @@ def test_faults(atomix, atomix_faults):
     guard, news = atomix.lock("/lock").acquire(), atomix.topic("/news").subscribe()
     atomix_faults.expire_sessions()
     assert not guard.is_valid and atomix_faults.other.lock("/lock").try_acquire()
+    guard.release()
     with atomix_faults.outage(), pytest.raises(Unavailable):
         atomix.lock("/free").try_acquire()
     atomix_faults.break_streams()

@@ -72,9 +72,15 @@ Operations for "then":
   queue push        value
   queue pop
   topic publish     value
-  tasks submit      value, [delay], [priority], [key], [rerun], [group], [headers]
+  journal append    value
+  journal advance   reader, from, to
+  journal trim      through
+  tasks submit      value, [delay], [priority], [key], [rerun], [group], [headers], [keep_result]
   tasks cancel      id or key
-  tasks done        token (only for a task that was taken through the HTTP API)
+  tasks abort       id or key
+  tasks discard     id
+  tasks done        token, [result] or [dropped] (only for a task that was taken through the HTTP API)
+  tasks step        token, name, value (only inside `atomix tasks step`, or for a step begun over HTTP)
 
 Keys and values are JSON, so 5 is a number and "5" is a string. Other atomix commands store keys and
 values as strings unless you run them with --json.
@@ -85,7 +91,7 @@ expiration time, and "ttl" only applies to a new one. Sets and multimaps always 
 you pass "renew": true.
 
 A path that has no resource counts as an empty resource. The command creates it temporarily, which
-needs the `write` permission even for a read.
+needs the `write` permission even for a read. A journal must already exist.
 
 Each result is printed as a line that starts with its list and position, such as `read[0]`, followed
 by its fields, separated by tabs. If there are changes, the last line shows their version. With
@@ -99,8 +105,10 @@ Fields of the results:
   other reads, queue pop  value
   long add                value, which is the new total
   topic publish           subscriptions
+  journal append          position
+  journal trim            dropped
   tasks submit            id, added, and in JSON also id_text
-  tasks cancel            removed
+  other tasks operations  removed (only cancel, abort and discard)
 
 Exits with 10 if a condition isn't met, and with 1 if the cluster rejects an operation. In both
 cases, nothing is changed."#)]

@@ -6,8 +6,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::args::{
-    Barrier, Command, Group, Latch, Long, Map, Member, MultiMap, Permit, Queue, RateLimiter, Semaphore,
-    Session, Set, Shards, Tasks, Topic, Upgrade, Value,
+    Barrier, Command, Group, Journal, Latch, Long, Map, Member, MultiMap, Permit, Queue, RateLimiter,
+    Semaphore, Session, Set, Shards, Tasks, Topic, Upgrade, Value,
 };
 
 /// Whether this process's command modifies anything. The flag is global because any write to standard output
@@ -41,7 +41,14 @@ fn changes(command: &Command) -> bool {
         Command::Queue(queue) => !matches!(queue, Queue::Peek(_) | Queue::Status(_) | Queue::Watch { .. }),
         Command::Tasks(tasks) => !matches!(
             tasks,
-            Tasks::Dead { .. } | Tasks::List(_) | Tasks::Show { .. } | Tasks::Status(_) | Tasks::Schedules(_)
+            Tasks::Dead { .. }
+                | Tasks::List(_)
+                | Tasks::Show { .. }
+                | Tasks::Status(_)
+                | Tasks::Schedules(_)
+                | Tasks::Result(_)
+                | Tasks::Follow(_)
+                | Tasks::History(_)
         ),
         Command::Group(group) => !matches!(group, Group::List(_) | Group::Watch(_)),
         Command::Latch(latch) => !matches!(latch, Latch::Wait { .. } | Latch::Status(_)),
@@ -51,6 +58,9 @@ fn changes(command: &Command) -> bool {
             !matches!(shards, Shards::Run(_) | Shards::Status(_) | Shards::Owner { .. })
         }
         Command::Topic(topic) => !matches!(topic, Topic::Follow(_)),
+        Command::Journal(journal) => {
+            !matches!(journal, Journal::Read { .. } | Journal::Follow { .. } | Journal::Status(_))
+        }
         Command::Member(member) => !matches!(member, Member::List(_) | Member::Plan(_)),
         Command::Upgrade(upgrade) => !matches!(upgrade, Upgrade::Status(_)),
         Command::Permit(permit) => !matches!(permit, Permit::List(_)),

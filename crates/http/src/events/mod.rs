@@ -4,9 +4,10 @@
 //! [`Feed`], which is one subscription in the cluster. The feed's task immediately appends each event to a
 //! buffer called the *ring*, and each reader only keeps a position in that ring. A stalled reader therefore
 //! delays neither the cluster nor other readers, and costs little more than its connection. The exception is
-//! a [`private`] stream, which has a feed to itself.
+//! a [`private`] stream, which has a feed to itself. A [`pulled`] stream needs no feed at all.
 
 mod private;
+mod pulled;
 mod reader;
 mod ring;
 
@@ -28,6 +29,7 @@ use tokio::time::{Instant, interval, sleep_until};
 use utoipa::IntoParams;
 
 pub(crate) use self::private::private_stream;
+pub(crate) use self::pulled::{Batch, pulled_stream};
 pub(crate) use self::reader::ended_stream;
 pub(crate) use self::ring::Budget;
 use self::ring::Ring;
@@ -36,7 +38,7 @@ use crate::json::Style;
 use crate::problem::{Code, Problem, Result};
 
 /// How often an idle stream sends a comment, which keeps proxies from closing the connection.
-const HEARTBEAT: Duration = Duration::from_secs(15);
+pub(crate) const HEARTBEAT: Duration = Duration::from_secs(15);
 /// How long the session behind an event stream must be suspended before the stream reports it. Shorter
 /// suspensions aren't reported, because every new session starts out briefly suspended.
 const BRIEF_SUSPENSION: Duration = Duration::from_millis(500);
@@ -47,12 +49,18 @@ pub(crate) struct Event {
     /// The payload, as a single line of JSON. Without line breaks, user data can't end the event or inject
     /// another one.
     data: String,
+    is_last: bool,
 }
 
 impl Event {
     pub(crate) fn new(name: &'static str, data: &impl Serialize) -> Result<Self> {
         let data = serde_json::to_string(data).map_err(|error| Problem::new(Code::Unreadable, error))?;
-        Ok(Event { name, data: in_one_line(data) })
+        Ok(Event { name, data: in_one_line(data), is_last: false })
+    }
+
+    /// Makes the stream close after this event, without an `end` event.
+    pub(crate) fn last(self) -> Self {
+        Event { is_last: true, ..self }
     }
 }
 
@@ -101,6 +109,10 @@ impl Resume {
         let header = headers.get("last-event-id").filter(|id| !id.is_empty());
         Resume { last: header.map(|id| String::from_utf8_lossy(id.as_bytes()).into_owned()) }
     }
+
+    pub(crate) fn last(&self) -> Option<&str> {
+        self.last.as_deref()
+    }
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for Resume {
@@ -128,18 +140,18 @@ where
     let client = caller.client().await?;
     // A feed stores its events as text, so readers can only share it if they use the same form of JSON.
     let name = &format!("{} {name}", if Style::current().is_response_tagged { "tagged" } else { "plain" });
-    let feed = match client.kept::<Feed>(name).filter(|feed| !feed.ring.lock().has_ended()) {
+    let feed = match client.feeds.get::<Feed>(name).filter(|feed| !feed.ring.lock().has_ended()) {
         // Query the cluster before reusing an existing subscription. Otherwise, a partitioned server could
         // present its buffered events as current, or accept a token that was revoked.
         Some(feed) => client.atomix.sees_all_sessions().await.map(|_| feed)?,
         None => {
             caller.shared.events.admit_feed()?;
             let source = subscribe.await?;
-            if client.kept::<Feed>(name).is_some_and(|feed| feed.ring.lock().has_ended()) {
-                client.forget::<Feed>(name);
+            if client.feeds.get::<Feed>(name).is_some_and(|feed| feed.ring.lock().has_ended()) {
+                client.feeds.remove::<Feed>(name);
             }
             let ring = Ring::new(caller.shared.events.clone(), RandomState::new().hash_one(name), content);
-            client.keep(name, Feed::start(ring, source, client.atomix.clone()))
+            client.feeds.insert(name, Feed::start(ring, source, client.atomix.clone()))
         }
     };
     Ok(reader::respond(feed, resume.last.as_deref(), place, caller, None))
@@ -193,6 +205,7 @@ async fn fill(ring: Arc<Mutex<Ring>>, source: impl Stream<Item = Result<Event>>,
             }
             _ = upkeep.tick() => ring.lock().drop_old(),
             event = source.next() => match event {
+                Some(Ok(event)) if event.is_last => return ring.lock().push(&event),
                 Some(Ok(event)) => ring.lock().push(&event),
                 Some(Err(problem)) => break problem.of_read(),
                 None => break Problem::new(Code::Unavailable, "the subscription was closed: reconnect to \

@@ -62,12 +62,31 @@ impl Budget {
         ))
     }
 
+    /// Counts memory outside the ring buffers until the result is dropped. Fails like [`Budget::admit_feed`].
+    pub(super) fn charge(self: &Arc<Self>, bytes: usize) -> Result<Charge> {
+        self.admit_feed()?;
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        Ok(Charge { budget: self.clone(), bytes })
+    }
+
     /// Returns how many bytes one ring buffer may currently keep. While the buffers together exceed the
     /// memory budget, none of them may keep more than an equal share.
     fn allowance(&self) -> usize {
         let is_used_up = self.bytes.load(Ordering::Relaxed) > self.max_bytes;
         let parts = if is_used_up { self.rings.load(Ordering::Relaxed) } else { 1 };
         self.max_bytes / parts.max(LARGEST_PART)
+    }
+}
+
+/// Bytes that count toward a [`Budget`].
+pub(super) struct Charge {
+    budget: Arc<Budget>,
+    bytes: usize,
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.budget.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
@@ -87,6 +106,8 @@ pub(super) struct Ring {
     is_suspended: bool,
     /// The data of the `end` event, which is set when the subscription ends.
     end: Option<String>,
+    /// Whether the newest event is the stream's last one.
+    is_complete: bool,
     changed: watch::Sender<()>,
     /// Whether the ring has only one reader, which drops the events itself.
     is_private: bool,
@@ -104,6 +125,7 @@ impl Ring {
             bytes: 0,
             is_suspended: false,
             end: None,
+            is_complete: false,
             changed: watch::Sender::new(()),
             is_private: false,
         }
@@ -125,6 +147,7 @@ impl Ring {
         self.bytes += text.len() + OVERHEAD;
         self.budget.bytes.fetch_add(text.len() + OVERHEAD, Ordering::Relaxed);
         self.events.push_back((Instant::now(), text.into()));
+        self.is_complete = event.is_last;
         self.trim();
         self.changed.send_replace(());
     }
@@ -165,6 +188,10 @@ impl Ring {
 
     pub(super) fn has_ended(&self) -> bool {
         self.end.is_some()
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.is_complete
     }
 
     pub(super) fn end_data(&self) -> Option<&str> {

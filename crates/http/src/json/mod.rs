@@ -3,16 +3,19 @@
 //! Where their released field names differ, each of them adds those fields itself.
 //!
 //! Every number that Atomix generates must either fit in [`MAX_EXACT`] or be a [`TaskNumber`]. Entry numbers
-//! fit. Task IDs and tokens are multiples of entry numbers, and can be too large after a restore.
+//! fit. Task IDs and tokens are multiples of entry numbers, and can be too large after a restore. So can
+//! the positions in a journal, which are always strings.
 
 mod clients;
 mod data;
 pub(crate) mod edits;
+pub mod journals;
 pub(crate) mod reads;
 mod shards;
 mod spelling;
 mod style;
 pub mod tags;
+mod task_status;
 mod tasks;
 
 use std::time::Duration;
@@ -26,6 +29,8 @@ pub use self::data::{Data, twin_in};
 pub use self::shards::{ShardStatus, shard_json};
 pub use self::spelling::Lookalike;
 pub(crate) use self::style::Style;
+pub(crate) use self::task_status::Stage;
+pub use self::task_status::{HistoryFacts, StatusFacts};
 pub use self::tasks::{TaskFacts, TaskNumber, reason};
 
 /// The largest integer that is safe in a JSON parser that reads numbers as floats, such as JavaScript's.

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
+use atomix::messaging::journal::Position;
 use atomix::resource::encoding::Any;
 use atomix::resource::text::shortened;
 use atomix::{Index, Version};
@@ -134,6 +135,10 @@ impl Fields<'_> {
         self.integer(name, 0..=u64::MAX).map(Index)
     }
 
+    pub(super) fn position(&self, name: &str) -> Parsed<Position> {
+        self.integer(name, 0..=u64::MAX).map(Position::from)
+    }
+
     pub(super) fn text(&self, name: &str) -> Parsed<&str> {
         match self.get(name)? {
             Any::Text(text) => Ok(text),
@@ -181,7 +186,7 @@ impl Fields<'_> {
         })
     }
 
-    fn get(&self, name: &str) -> Parsed<&Any> {
+    pub(super) fn get(&self, name: &str) -> Parsed<&Any> {
         let found = self.0.iter().find(|(field, _)| *field == name);
         found.map(|(_, json)| *json).ok_or_else(|| format!("the field \"{name}\" is missing: add it"))
     }

@@ -9,6 +9,8 @@ from ._client import Client
 from ._coordination import Election, Group, Lock, Membership, Semaphore
 from ._grant import Claim, Grant, Guard
 from ._ids import IdGenerator
+from ._journal import Follower, Journal, JournalWithin
+from ._journal_reader import Reader, ReaderWithin
 from ._map import Map, MapWithin
 from ._multimap import MultiMap, MultiMapWithin
 from ._queue import Queue, QueueWithin, Taken
@@ -18,7 +20,9 @@ from ._schedules import RunningSchedule
 from ._set import Set, SetWithin
 from ._shard_member import Shard, ShardMember
 from ._shards import Shards
-from ._tasks import TaskQueue, TaskQueueWithin
+from ._steps import Step, StepWithin
+from ._tasks import TaskQueue
+from ._tasks_within import TaskQueueWithin
 from ._topic import Topic, TopicWithin
 from ._transaction import Transaction
 from ._variables import Number, NumberWithin, Value, ValueWithin
@@ -31,10 +35,13 @@ __all__ = [
     "Claim",
     "Client",
     "Election",
+    "Follower",
     "Grant",
     "Group",
     "Guard",
     "IdGenerator",
+    "Journal",
+    "JournalWithin",
     "Lock",
     "Map",
     "MapWithin",
@@ -46,6 +53,8 @@ __all__ = [
     "Queue",
     "QueueWithin",
     "RateLimiter",
+    "Reader",
+    "ReaderWithin",
     "RejoiningMembership",
     "RunningSchedule",
     "Semaphore",
@@ -54,6 +63,8 @@ __all__ = [
     "Shard",
     "ShardMember",
     "Shards",
+    "Step",
+    "StepWithin",
     "Taken",
     "TaskQueue",
     "TaskQueueWithin",

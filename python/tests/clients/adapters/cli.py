@@ -5,6 +5,7 @@ A command such as `atomix lock run` starts this script again as its program, whi
 
 import json
 import os
+import shlex
 import signal
 import subprocess
 import sys
@@ -16,6 +17,7 @@ from .blocking_runtime import Scope, open_scope, run_callers
 ERRORS = {1: "not-done", 3: "not-done", 4: "unknown", 5: "lost", 10: "unmet"}
 TOKENS = {"lock": "ATOMIX_LOCK_TOKEN", "tasks": "ATOMIX_TASK_TOKEN", "shards": "ATOMIX_SHARD_TOKEN"}
 EXIT_CODES = {"done": 0, "fail": 70, "dead": 65, "postpone": 75}
+READER = "billing"
 
 
 class Failed(Exception):
@@ -37,12 +39,20 @@ class Adapter:
                 try:
                     scope.send({"ok": self.call(command, scope)})
                 except Failed as error:
+                    if command["op"] in ("step", "sleep"):
+                        return "fail"
                     scope.send({"error": str(error)})
-            return str(command["result"])
+        if command.get("value") is not None and greeting["scope"] == "step":
+            print(command["value"])
+        elif command.get("value") is not None:
+            self.run("tasks", "return", text=command["value"])
+        return str(command["result"])
 
     def call(self, command: Any, scope: Scope) -> object:
         match command["op"]:
-            case "put" | "add" | "submit" | "publish" | "set_add" | "multimap_put" | "push" if self.guards:
+            case "put" | "add" | "submit" | "publish" | "set_add" | "multimap_put" | "push" | "append" if (
+                self.guards
+            ):
                 # Only a transaction can depend on a guard.
                 self.commit([command])
             case "get":
@@ -62,6 +72,8 @@ class Adapter:
             case "work":
                 options = [f"--concurrency={command['concurrency']}", f"--dead-on={EXIT_CODES['dead']}"]
                 options.append(f"--postpone-on={EXIT_CODES['postpone']}=1ms")
+                if command.get("undo"):
+                    options.append(f"--undo=exec {shlex.join(self.program('undo'))}")
                 self.run("tasks", "work", f"{self.path}/tasks", *options, *self.job("task"))
             case "join":
                 options = [
@@ -72,11 +84,40 @@ class Adapter:
                 self.run("shards", "run", f"{self.path}/shards", *options, *self.job("shard"))
             case "await_loss" | "await_stop":
                 signal.pause()
+            case "step" | "sleep" | "progress" | "result" | "follow_task":
+                return self.call_task(command, scope)
             case "watch" | "subscribe" as stream:
                 getattr(self, stream)(scope)
+            case "follow":
+                self.follow_journal(command["after"], scope)
             case _:
                 return self.call_resource(command)
         return None
+
+    def call_task(self, command: Any, scope: Scope) -> object:
+        tasks = f"{self.path}/tasks"
+        match command["op"]:
+            case "step":
+                program = self.program("step", command["name"])
+                return self.run("tasks", "step", tasks, command["name"], "--", *program).removesuffix("\n")
+            case "sleep":
+                self.run("tasks", "sleep", tasks, command["name"], f"{command['seconds']}s")
+            case "progress":
+                self.run("tasks", "progress", tasks, command["value"])
+            case "result":
+                return json.loads(self.run("tasks", "result", tasks, command["id"], "--json"))
+            case _:
+                for status in map(json.loads, self.follow("tasks", "follow", tasks, command["id"])):
+                    scope.send({"ok": [status["outcome"], status.get("progress")]})
+        return None
+
+    def undo(self) -> str:
+        line = ["tasks", "history", f"{self.path}/tasks", os.environ["ATOMIX_TASK_ID"], "--json"]
+        history = json.loads(self.run(*line))
+        steps = {step["name"]: step.get("output") for step in history["steps"] if not step["sleep"]}
+        return self.serve(
+            scope="undo", task=os.environ["ATOMIX_TASK"], outcome=history["outcome"], steps=steps
+        )
 
     def call_resource(self, command: Any) -> object:
         match command["op"]:
@@ -94,8 +135,36 @@ class Adapter:
                 return int(
                     self.run("semaphore", "set", f"{self.path}/semaphore", f"--permits={command['permits']}")
                 )
+            case "settle":
+                options = [
+                    "--rate=1/h",
+                    "--burst=10",
+                    *(f"--{it}={command[it]}" for it in ("estimated", "actual")),
+                ]
+                self.run("rate-limiter", "settle", f"{self.path}/tokens", command["key"], *options)
             case "schedule":
                 self.run("tasks", "schedule", f"{self.path}/tasks", "s", "tick", "--every=1s")
+            case _:
+                return self.call_journal(command)
+        return None
+
+    def call_journal(self, command: Any) -> object:
+        def run(verb: str, *words: str) -> str:
+            return self.run("journal", verb, f"{self.path}/journal", *words).strip()
+
+        match command["op"]:
+            case "create_journal":
+                run("create", "--max-age=1h", f"--max-bytes={command['max_bytes']}", "--when-full=reject")
+            case "append":
+                return run("append", command["value"])
+            case "read_page":
+                start = run("reader", READER)
+                rows = [line.split("\t") for line in run("read", f"--after={start}").splitlines()]
+                return {"from": start, "to": rows[-1][0] if rows else start, "values": [it[1] for it in rows]}
+            case "advance":
+                run("advance", READER, f"--from={command['from']}", f"--to={command['to']}")
+            case "rewind":
+                return run("rewind", READER, f"--after={command['after']}")
             case _:
                 raise ValueError(f"{command} isn't valid here")
         return None
@@ -110,12 +179,14 @@ class Adapter:
             return False
         return True
 
-    def job(self, kind: str) -> list[str]:
-        program = [sys.executable, "-S", "-m", "tests.clients.adapters.cli", json.dumps(self.settings), kind]
-        return [f"--session-timeout={self.settings['session_timeout']}s", "--", *program]
+    def program(self, *scope: str) -> list[str]:
+        return [sys.executable, "-S", "-m", "tests.clients.adapters.cli", json.dumps(self.settings), *scope]
 
-    def run(self, *words: str) -> str:
-        ended = subprocess.run([*self.atomix, *words], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
+    def job(self, kind: str) -> list[str]:
+        return [f"--session-timeout={self.settings['session_timeout']}s", "--", *self.program(kind)]
+
+    def run(self, *words: str, text: str = "") -> str:
+        ended = subprocess.run([*self.atomix, *words], input=text.encode(), stdout=subprocess.PIPE)
         if ended.returncode:
             raise Failed(ERRORS.get(ended.returncode, "other"))
         return ended.stdout.decode()
@@ -134,7 +205,7 @@ class Adapter:
         conditions = [self.part_for(it) for it in commands if it["op"] == "require_absent"]
         changes = [self.part_for(it) for it in commands if it["op"] != "require_absent"]
         try:
-            self.run("txn", json.dumps({"if": self.guards + conditions, "then": changes}))
+            self.run("txn", text=json.dumps({"if": self.guards + conditions, "then": changes}))
         except Failed as error:
             raise Failed("lost") if str(error) == "unmet" and not conditions else error from None
 
@@ -156,9 +227,18 @@ class Adapter:
                 return self.part("multimap put", "multimap", key="k", value=command["value"])
             case "push":
                 return self.part("queue push", "queue", value=command["value"])
+            case "append":
+                return self.part("journal append", "journal", value=command["value"])
+            case "advance":
+                return self.part("journal advance", "journal", reader=READER, to=command["to"]) | {
+                    "from": command["from"]
+                }
+            case "finish_step":
+                token, name = os.environ["ATOMIX_TASK_TOKEN"], sys.argv[-1]
+                return self.part("tasks step", "tasks", token=token, name=name, value=command["value"])
         raise ValueError(f"{command} isn't valid in a transaction")
 
-    def part(self, op: str, name: str, **fields: object) -> dict[str, Any]:
+    def part(self, op: str, name: str, /, **fields: object) -> dict[str, Any]:
         return {"op": op, "path": f"{self.path}/{name}", **fields}
 
     def follow(self, *words: str) -> Iterator[str]:
@@ -176,6 +256,17 @@ class Adapter:
                     scope.send({"ok": ["remove", key]})
                 case {"key": key, "new": value}:
                     scope.send({"ok": ["put", key, value]})
+
+    def follow_journal(self, after: str, scope: Scope) -> None:
+        path = f"{self.path}/journal"
+        line = [*self.atomix, "journal", "follow", path, f"--after={after}", "--json"]
+        with subprocess.Popen(line, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
+            for text in process.stdout or ():
+                if text.startswith("{"):
+                    scope.send({"ok": [json.loads(text)[field] for field in ("position", "value")]})
+                elif text.rstrip().endswith(f"following {path}"):
+                    scope.send({"ok": ["following"]})
+        raise Failed(ERRORS.get(process.returncode, "other"))
 
     def subscribe(self, scope: Scope) -> None:
         # The command reports a gap by exiting.
@@ -197,6 +288,10 @@ def main() -> None:
         case ["task"]:
             task, attempt = os.environ["ATOMIX_TASK"], int(os.environ["ATOMIX_TASK_ATTEMPT"])
             ending = adapter.serve(scope="task", task=task, attempt=attempt)
+        case ["step", _]:
+            ending = adapter.serve(scope="step", key=os.environ["ATOMIX_STEP_KEY"])
+        case ["undo"]:
+            ending = adapter.undo()
         case ["shard"]:
             shard, token = int(os.environ["ATOMIX_SHARD"]), int(os.environ["ATOMIX_SHARD_TOKEN"])
             ending = adapter.serve(scope="shard", shard=shard, token=token)

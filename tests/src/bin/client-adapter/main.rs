@@ -2,9 +2,11 @@
 //! protocol.
 
 mod calls;
+mod journals;
 mod resources;
 mod scope;
 mod streams;
+mod tasks;
 mod transactions;
 
 use std::time::Duration;

@@ -5,9 +5,11 @@
 mod deadlines;
 mod faults;
 mod input;
+mod journals;
 mod numbers;
 mod pass;
 mod queues;
+mod results;
 mod singles;
 mod sizes;
 mod tables;
@@ -44,6 +46,7 @@ async fn import(atomix: &Atomix, args: &Import, input: &Input) -> Result {
     } else {
         Some(numbers::goal(atomix, &session, input, args.allow_large_ids).await?)
     };
+    numbers::check_positions(&session, input, goal)?;
     warn_of_times(input);
     let compared = Pass::run(atomix, input, args, false).await;
     let compared = compared.map_err(|failure| with_effect(&failure, failure.exit, "nothing was imported"))?;

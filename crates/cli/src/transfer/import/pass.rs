@@ -6,13 +6,14 @@
 use std::sync::Arc;
 
 use atomix::collections::tables::{Maps, MultiMaps, Sets, Table};
+use atomix::queue::op::KeptRecord;
 use atomix::resource::{self, Handle, Sharing};
 use atomix::{Atomix, Session};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use indicatif::ProgressBar;
 
 use super::input::{Input, Resource};
-use super::{queues, singles, tables};
+use super::{journals, queues, singles, tables};
 use crate::args::Import;
 use crate::exit::{Failure, Result, bail};
 use crate::transfer::progress;
@@ -102,6 +103,7 @@ impl<'a> Pass<'a> {
             // Open the queue even in the comparison pass, to check that the servers can import tasks.
             // Creating a queue this way is harmless, because an unused queue is removed automatically.
             Kind::Queue => queues::import(&mut self).await?,
+            Kind::Journal => journals::import(&mut self).await?,
             // Opening the resource would create it, which the comparison pass must not do.
             _ if !self.exists && !self.is_writing => {
                 for record in self.records() {
@@ -155,20 +157,25 @@ impl<'a> Pass<'a> {
     /// Subtracts the age of the export from a record's TTL. If no time is left, counts the line as expired
     /// and returns `None`.
     pub(super) fn unexpired(&mut self, line: u64, mut record: Record) -> Option<Record> {
-        if let Record::Entry { ttl_ms: Some(left), .. } | Record::Value { ttl_ms: Some(left), .. } =
-            &mut record
+        if let Record::Entry { ttl_ms: Some(left), .. }
+        | Record::Value { ttl_ms: Some(left), .. }
+        | Record::Result(KeptRecord { ttl_ms: left, .. }) = &mut record
             && !self.args.keep_ttls
             && let Some(age) = self.input.facts.age_ms(line)
         {
             *left = left.saturating_sub(age);
             if *left == 0 {
-                self.bar.inc(1);
-                self.tally.skipped += 1;
-                self.tally.expired += 1;
+                self.count_expired();
                 return None;
             }
         }
         Some(record)
+    }
+
+    pub(super) fn count_expired(&mut self) {
+        self.bar.inc(1);
+        self.tally.skipped += 1;
+        self.tally.expired += 1;
     }
 
     /// Adds a line to the tally, and returns `true` if this pass should write it.

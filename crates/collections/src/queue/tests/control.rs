@@ -8,13 +8,14 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::task::Poll;
 use std::time::Duration;
 
+use atomix_resource::grant::Wait;
 use atomix_resource::management::delete;
 use atomix_resource::{ClusterTime, Index, Registry, ResourceError, SessionId, Stored, Transaction};
 use atomix_testkit::loopback::{Loopback, ready};
 
 use super::tasks::{MS, SECOND, defaults, numbers, only, rules_of_0_1_6, take};
 use super::{Numbers, loopback, poll};
-use crate::queue::op::{Abort, Aborted, PauseFor, RunNow, Selector, Stopping};
+use crate::queue::op::{Abort, Aborted, Claim, PauseFor, Reader, RunNow, Selector, Stopping};
 use crate::queue::*;
 use crate::{DistributedMap, MapError, register};
 
@@ -202,7 +203,7 @@ fn an_export_has_neither_an_aborted_task_nor_a_timed_pause() {
         into.copy_from_slice(&snapshot[at as usize..][..into.len()]);
         Ok(())
     };
-    let stored = stored_queue_with_ids(Stored::new(read_at, range), ClusterTime::ZERO).unwrap();
+    let stored = stored_queue(Stored::new(read_at, range), ClusterTime::ZERO).unwrap();
     assert!(!stored.is_paused && stored.resumes_in >= Some(DAY));
     assert_eq!(Vec::from_iter(stored.records.map(|record| record.unwrap().0)), [Some(id.next())]);
 }
@@ -258,8 +259,8 @@ fn the_bytes_of_task_control_never_change() {
     let loopback = loopback();
     let tasks = numbers(&loopback, defaults().attempts(2));
     ready(tasks.submit(&1)).unwrap();
-    let task = take(&tasks).unwrap();
-    ready(tasks.abort(task.attempt().id())).unwrap();
+    ready(tasks.handle().command(&Claim { wait: Wait::No, reader: Reader::ANY })).unwrap();
+    ready(tasks.abort(only(&tasks, TaskState::InHand).id)).unwrap();
     ready(tasks.pause_for(SECOND)).unwrap();
     tasks.note_stopping();
     ready(tasks.counts()).unwrap();

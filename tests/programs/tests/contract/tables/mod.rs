@@ -6,6 +6,7 @@
 mod bus;
 mod client;
 mod group;
+mod journal;
 mod locks;
 mod map;
 mod own;
@@ -35,6 +36,7 @@ pub(crate) fn all() -> Vec<Table> {
         queues::task_queue(),
         queues::idle_task_queue(),
         tasks::tasks(),
+        tasks::task_results(),
         variables::value(),
         variables::long(),
         variables::ids(),
@@ -67,6 +69,7 @@ pub(crate) fn all() -> Vec<Table> {
         client::openings(),
         client::management(),
         rate_limiter::rate_limiter(),
+        journal::journal(),
     ]
 }
 

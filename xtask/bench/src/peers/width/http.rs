@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use super::fixture::BURST;
 use super::work::Expected::{self, Number, Success, Times};
 use super::work::Operation::*;
-use super::work::{Latency, PLENTY, Work, unique};
+use super::work::{Latency, PLENTY, READER, Work, unique};
 use crate::peers::http;
 use crate::peers::security::HTTP_CONNECTOR;
 
@@ -32,9 +32,13 @@ impl Gateway {
         let (mut connection, requests) = (self.connect().await?, requests(work));
         let connection = &mut connection;
         match work.operation {
-            Watch | Publish => {
-                let kind = if work.operation == Watch { "maps" } else { "topics" };
-                let mut stream = self.subscribe(&format!("/v1/{kind}/events{path}")).await?;
+            Watch | Publish | AppendToFollower => {
+                let target = match work.operation {
+                    Watch => format!("/v1/maps/events{path}"),
+                    Publish => format!("/v1/topics/events{path}"),
+                    _ => format!("/v1/journals/events{path}?after=now"),
+                };
+                let mut stream = self.subscribe(&target).await?;
                 read_until(&mut stream, "event: ready", "").await?;
                 work.time(async || {
                     Ok(send(connection, &requests).await?
@@ -50,7 +54,11 @@ impl Gateway {
                 .await
             }
             List => work.time(async || Ok(list(connection, path).await? == *count)).await,
+            ReadJournal => work.time(async || Ok(read_journal(connection, path).await? == *count)).await,
+            RewindAndAdvance => work.time(async || rewind_and_advance(connection, path).await).await,
             Complete => work.time(async || complete(connection, work).await).await,
+            AwaitResult => work.time(async || await_result(connection, work).await).await,
+            RunStep | Progress => in_attempt(connection, work).await,
             Lock | ReadLock | Semaphore | Election | Join | Take => in_session(connection, work).await,
             _ if requests.is_empty() => Ok(None),
             _ => work.time(async || send(connection, &requests).await).await,
@@ -96,10 +104,22 @@ fn requests(work: &Work) -> Vec<Request<'_>> {
             let target = format!("{}&limit=1&period_ms=60000&burst={BURST}", keyed("rate-limiters/acquire"));
             vec![("POST", target, empty(), Times(r#""permitted":true"#, 1))]
         }
+        MeteredCall => {
+            let rate = format!(r#""key":"{key}","limit":1,"period_ms":60000,"burst":{BURST}"#);
+            let limits = format!(
+                r#"{{"limits":[{{"path":"{path}/requests",{rate}}},{{"path":"{path}",{rate},"cost":2}}]}}"#
+            );
+            let amounts = format!("&limit=1&period_ms=60000&burst={BURST}&estimated=2&actual=1");
+            vec![
+                ("POST", "/v1/rate-limiters/acquire-all".into(), limits, Times(r#""permitted":true"#, 3)),
+                ("POST", keyed("rate-limiters/settle") + &amounts, empty(), Success),
+            ]
+        }
         WriteKeys | ReadKeys | AddToCounters => {
             vec![("POST", "/v1/transactions".into(), work.transaction(), work.transaction_result())]
         }
         Publish => vec![("POST", at("topics/messages"), json(), Success)],
+        Append | AppendToFollower => vec![("POST", at("journals/append"), json(), Times("position", 1))],
         Members => vec![("GET", at("groups/members"), empty(), Times(value, *count))],
         PushAndPop => {
             vec![("POST", at("queues/push"), json(), Success), ("POST", at("queues/pop"), empty(), the_value)]
@@ -150,12 +170,80 @@ async fn list(connection: &mut Connection, path: &str) -> Result<usize> {
     }
 }
 
+/// Reads all pages of a journal, and returns the number of items.
+async fn read_journal(connection: &mut Connection, path: &str) -> Result<usize> {
+    let (mut items, mut after) = (0, "beginning".to_owned());
+    loop {
+        let page = json(connection, "GET", &format!("/v1/journals/items{path}?limit=4096&after={after}"), "")
+            .await?;
+        items += page["items"].as_array().map_or(0, Vec::len);
+        if page["remaining"] == 0 {
+            return Ok(items);
+        }
+        after = page["end"].as_str().ok_or("the page has no end")?.into();
+    }
+}
+
+/// Moves a named reader to the beginning, and then past the first item.
+async fn rewind_and_advance(connection: &mut Connection, path: &str) -> Result<bool> {
+    let at = |route: &str, query: &str| format!("/v1/journals/{route}{path}?reader={READER}&{query}");
+    connection.call("POST", &at("rewind", "after=beginning"), "").await?;
+    let page = json(connection, "GET", &at("items", "limit=1"), "").await?;
+    let (from, to) = page["after"].as_str().zip(page["end"].as_str()).ok_or("the page has no positions")?;
+    connection.call("POST", &at("advance", &format!("from={from}&to={to}")), "").await?;
+    Ok(from != to)
+}
+
 /// Submits a task, and returns whether its outcome is a success.
 async fn complete(connection: &mut Connection, Work { path, value, .. }: &Work) -> Result<bool> {
     let target = format!("/v1/tasks/submit{path}?keep_outcome=true");
     let id = &json(connection, "POST", &target, &format!("\"{value}\"")).await?["id"];
     let target = format!("/v1/tasks/outcome{path}?id={id}&wait_ms=30000");
     Ok(connection.call("GET", &target, "").await?.contains("\"done\""))
+}
+
+/// Submits a task, and returns whether its result is right.
+async fn await_result(connection: &mut Connection, Work { path, value, .. }: &Work) -> Result<bool> {
+    let target = format!("/v1/tasks/submit{path}?keep_result_ms=60000");
+    let id = &json(connection, "POST", &target, &format!("\"{value}\"")).await?["id"];
+    Ok(json(connection, "GET", &format!("/v1/tasks/status{path}?id={id}&wait_ms=30000"), "").await?["result"]
+        == **value)
+}
+
+/// Measures an operation of a task's handler.
+async fn in_attempt(connection: &mut Connection, work: &Work) -> Result<Latency> {
+    let Work { path, value, .. } = work;
+    let opened = json(connection, "POST", "/v1/sessions", r#"{"ttl_ms":60000}"#).await?;
+    let session = format!("atomix-session: {}\r\n", opened["session"].as_str().ok_or("no session")?);
+    let (body, mut token, mut calls) = (format!("\"{value}\""), Value::Null, 0);
+    let call = async || {
+        if calls % work.calls_per_attempt() == 0 {
+            connection.call("POST", &format!("/v1/tasks/submit{path}"), "0").await?;
+            connection.headers = format!("{session}idempotency-key: {}\r\n", unique());
+            token = json(connection, "POST", &format!("/v1/tasks/take{path}"), "").await?["token"].take();
+            connection.headers.clear();
+        }
+        calls += 1;
+        if work.operation == Progress {
+            return connection
+                .call("PUT", &format!("/v1/tasks/progress{path}?token={token}"), &body)
+                .await
+                .map(|_| true);
+        }
+        let step = format!("step{path}?token={token}&name={calls}");
+        let begun = json(connection, "POST", &format!("/v1/tasks/begin-{step}"), "").await?;
+        let finished = json(connection, "POST", &format!("/v1/tasks/finish-{step}"), &body).await?;
+        Ok(begun["state"] == "run" && finished["output"] == **value)
+    };
+    let latency = work.time(call).await?;
+    // The next interface must not get these tasks.
+    connection.headers = session;
+    let renewal = json(connection, "PUT", "/v1/sessions/current", "").await?;
+    for task in renewal["grants"].as_array().into_iter().flatten() {
+        connection.call("POST", &format!("/v1/tasks/done{path}?grant={}", task["grant"]), "").await?;
+    }
+    connection.call("DELETE", "/v1/sessions/current", "").await?;
+    Ok(latency)
 }
 
 /// Measures an operation that acquires something in a session, and releases it again.

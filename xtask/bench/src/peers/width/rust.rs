@@ -1,25 +1,29 @@
 //! The operations through the Rust client.
 
+use std::time::Duration;
+
 use atomix::queue::{Outcome, TaskOptions};
-use atomix::{Atomix, MapChange, QueueSettings, SyncItem, Transaction};
+use atomix::{Atomix, DistributedJournal, MapChange, QueueSettings, Start, SyncItem, Transaction};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use harness::task::Result;
 
 use super::fixture::rate;
 use super::work::Operation::*;
-use super::work::{Latency, PLENTY, Work};
+use super::work::{Latency, PLENTY, READER, Work};
 
 pub(super) async fn measure(atomix: &Atomix, work: &Work) -> Result<Latency> {
     match work.operation {
         Put | Get | Update | List | Watch | Sync | WriteKeys | ReadKeys => Box::pin(map(atomix, work)).await,
         PutBinary | MultimapPut | MultimapGet | SetAdd | SetContains | ValueSet | ValueGet | CounterAdd
         | NextId | AddToCounters => Box::pin(data(atomix, work)).await,
-        Lock | ReadLock | Semaphore | Election | Latch | Barrier | RateLimit | ShardOwner => {
+        Lock | ReadLock | Semaphore | Election | Latch | Barrier | RateLimit | MeteredCall | ShardOwner => {
             Box::pin(coordination(atomix, work)).await
         }
         Publish | BusRequest | Join | Members | PushAndPop => Box::pin(messaging(atomix, work)).await,
-        Submit | Abort | Take | Complete => Box::pin(tasks(atomix, work)).await,
+        Append | AppendToFollower | ReadJournal | RewindAndAdvance => Box::pin(journal(atomix, work)).await,
+        Submit | Abort | Take | Complete | AwaitResult => Box::pin(tasks(atomix, work)).await,
+        RunStep | Progress => Box::pin(in_attempt(atomix, work)).await,
     }
 }
 
@@ -173,6 +177,17 @@ async fn coordination(atomix: &Atomix, work: &Work) -> Result<Latency> {
             let limiter = atomix.rate_limiter(path, rate()).await?;
             work.time(async || Ok(limiter.try_acquire(key, 1).await?.is_permitted())).await
         }
+        MeteredCall => {
+            let tokens = atomix.rate_limiter(path, rate()).await?;
+            let requests = atomix.rate_limiter(&format!("{path}/requests"), rate()).await?;
+            work.time(async || {
+                let limits = [(&requests, &**key, 1), (&tokens, &**key, 2)];
+                let decision = atomix::DistributedRateLimiter::try_acquire_all(&limits).await?;
+                tokens.settle(key, 2, 1).await?;
+                Ok(decision.is_permitted())
+            })
+            .await
+        }
         _ => {
             let shards = atomix.shards::<String>(path, *count as u32).await?;
             work.time(async || Ok(shards.owner_of(key).await?.is_some())).await
@@ -221,6 +236,34 @@ async fn messaging(atomix: &Atomix, work: &Work) -> Result<Latency> {
     }
 }
 
+async fn journal(atomix: &Atomix, work: &Work) -> Result<Latency> {
+    let Work { path, value, count, .. } = work;
+    let journal: DistributedJournal<String> = atomix.get(path).await?;
+    let (reader, mut follower) =
+        (journal.existing_reader(READER).with_limit(1), journal.follow(Start::Now).await?);
+    let mut last = follower.position();
+    work.time(async || match work.operation {
+        Append => Ok(rises(&mut last, journal.append(value).await?)),
+        AppendToFollower => Ok(journal.append(value).await? == follower.next().await?.position),
+        ReadJournal => {
+            let (mut start, mut items) = (Start::Beginning, 0);
+            loop {
+                let page = journal.read(start, usize::MAX).await?;
+                (start, items) = (page.end().into(), items + page.items.len());
+                if page.remaining == 0 {
+                    return Ok(items == *count);
+                }
+            }
+        }
+        _ => {
+            reader.rewind(Start::Beginning).await?;
+            let page = reader.read().await?;
+            Ok(reader.advance(page.after, page.end()).await.map(|()| page.items.len() == 1)?)
+        }
+    })
+    .await
+}
+
 async fn tasks(atomix: &Atomix, work: &Work) -> Result<Latency> {
     let Work { path, key, value, .. } = work;
     let tasks = atomix.task_queue::<String>(path, QueueSettings::default()).await?;
@@ -235,7 +278,34 @@ async fn tasks(atomix: &Atomix, work: &Work) -> Result<Latency> {
             let task = tasks.take().await?;
             Ok(*task == *value && task.done().await?)
         }
+        AwaitResult => {
+            let submitted = tasks.submit_with(value, TaskOptions::new().keep_result(Duration::from_secs(60)));
+            Ok(tasks.result::<String>(submitted.await?.id).await? == *value)
+        }
         _ => Ok(tasks.submit_and_wait(value).await? == Outcome::Done),
     })
     .await
+}
+
+/// Measures an operation of a task's handler.
+async fn in_attempt(atomix: &Atomix, work: &Work) -> Result<Latency> {
+    let Work { path, value, .. } = work;
+    let tasks = atomix.task_queue::<String>(path, QueueSettings::default()).await?;
+    tasks.submit("").await?;
+    let (mut task, mut calls) = (tasks.take().await?, 0);
+    let call = async || {
+        calls += 1;
+        if calls % work.calls_per_attempt() == 0 {
+            tasks.submit("").await?;
+            std::mem::replace(&mut task, tasks.take().await?).done().await?;
+        }
+        if work.operation == Progress {
+            return Ok(task.attempt().progress(value).await?);
+        }
+        let output = task.attempt().step(&calls.to_string(), async |_| Ok(value.clone())).await;
+        Ok(output.is_ok_and(|output| output == *value))
+    };
+    let latency = work.time(call).await?;
+    task.done().await?;
+    Ok(latency)
 }

@@ -17,6 +17,8 @@ pub(super) const FOLDER: &str = "/width";
 /// The size of a value, unless the row varies it.
 const VALUE_BYTES: usize = 100;
 const LEAST_CALLS: usize = 3;
+/// The name of a journal's reader.
+pub(super) const READER: &str = "reader";
 /// The permits of the semaphore, and the count of the latch. They never run out.
 pub(super) const PLENTY: u32 = 1_000_000_000;
 
@@ -44,10 +46,15 @@ pub(super) enum Operation {
     Latch,
     Barrier,
     RateLimit,
+    MeteredCall,
     WriteKeys,
     ReadKeys,
     AddToCounters,
     Publish,
+    Append,
+    AppendToFollower,
+    ReadJournal,
+    RewindAndAdvance,
     BusRequest,
     Join,
     Members,
@@ -56,6 +63,9 @@ pub(super) enum Operation {
     Abort,
     Take,
     Complete,
+    AwaitResult,
+    RunStep,
+    Progress,
     ShardOwner,
 }
 
@@ -98,6 +108,7 @@ const HOLDERS: Size = Size::Stored("holders", [1, 300]);
 pub(super) const ROWS: &[(&str, Operation, Size)] = &[
     ("map put", Operation::Put, Size::Bytes),
     ("map put", Operation::Put, STORED),
+    ("task step", Operation::RunStep, Size::Bytes),
     ("map put, binary", Operation::PutBinary, Size::Bytes),
     ("map get", Operation::Get, Size::Bytes),
     ("map get", Operation::Get, STORED),
@@ -120,10 +131,16 @@ pub(super) const ROWS: &[(&str, Operation, Size)] = &[
     ("latch count down", Operation::Latch, Size::Fixed),
     ("barrier wait", Operation::Barrier, Size::Fixed),
     ("rate limiter acquire", Operation::RateLimit, STORED),
+    ("rate limiter, two limits + settle", Operation::MeteredCall, STORED),
     ("transaction, writes", Operation::WriteKeys, KEYS),
     ("transaction, reads", Operation::ReadKeys, KEYS),
     ("transaction, counters", Operation::AddToCounters, Size::Handled("counters", [2, 1_000])),
     ("topic publish to subscriber", Operation::Publish, Size::Bytes),
+    ("journal append", Operation::Append, Size::Bytes),
+    ("journal append", Operation::Append, STORED),
+    ("journal append to follower", Operation::AppendToFollower, Size::Bytes),
+    ("journal read", Operation::ReadJournal, Size::Handled("items", [10, 10_000])),
+    ("journal rewind + read + advance", Operation::RewindAndAdvance, STORED),
     ("bus request", Operation::BusRequest, Size::Bytes),
     ("group join + leave", Operation::Join, Size::Stored("members", [3, 300])),
     ("group list", Operation::Members, Size::Handled("members", [3, 300])),
@@ -132,6 +149,8 @@ pub(super) const ROWS: &[(&str, Operation, Size)] = &[
     ("task submit + abort", Operation::Abort, STORED),
     ("task submit + take + done", Operation::Take, Size::Bytes),
     ("task submit to outcome", Operation::Complete, Size::Bytes),
+    ("task submit to result", Operation::AwaitResult, Size::Bytes),
+    ("task progress", Operation::Progress, Size::Fixed),
     ("shard owner", Operation::ShardOwner, Size::Stored("shards", [16, 1_000])),
 ];
 
@@ -166,6 +185,12 @@ impl Work {
     /// Returns a path or an etcd key for each item.
     pub(super) fn paths(&self) -> Vec<String> {
         (0..self.count).map(|number| format!("{}/{}", self.path, key(number))).collect()
+    }
+
+    /// Returns how many calls can use one attempt, so that its task stays within the limits on steps. The call
+    /// that takes the next task is slower, which hardly affects the median.
+    pub(super) fn calls_per_attempt(&self) -> usize {
+        (700_000 / self.value.len()).min(500)
     }
 
     /// Repeats a call until the time is up. The call returns whether its result was right. The first call
