@@ -1,4 +1,4 @@
-import { AtomixError, Closed, Conflict, Unavailable, Undecodable, Unknown, Unmet } from "../errors.js";
+import { Closed, Conflict, Denied, Lost, Unavailable, Undecodable, Unknown } from "../errors.js";
 import type { CallOptions, Link } from "../link.js";
 import type { Query, Reply } from "../net/request.js";
 import { checkFunction, type WaitOptions } from "../sessions/guard.js";
@@ -241,11 +241,11 @@ export class JournalReader<V> {
         await Transaction.run(link, commit, options);
         return;
       } catch (error) {
-        if (!(error instanceof AtomixError)) throw error;
-        // A condition of `work` may only be false because another instance has processed the page.
-        const isRejected = error instanceof Unmet || error.code === "reader-moved";
-        if (isRejected && (await this.status(options)).position !== page.after) return;
-        if (![Conflict, Unavailable, Undecodable, Unknown].some((kind) => error instanceof kind)) throw error;
+        if ([Conflict, Unavailable, Unknown].some((kind) => error instanceof kind)) continue;
+        // Unless it was stopped, `work` may only have failed because another instance has processed the page.
+        const isStopped = [Denied, Lost].some((kind) => error instanceof kind);
+        if (isStopped || (await this.status(options)).position === page.after) throw error;
+        return;
       }
     }
   }

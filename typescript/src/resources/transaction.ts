@@ -70,6 +70,8 @@ export class Transaction {
   readonly completes: Holding[] = [];
   /** @internal */
   readonly afterCommit: (() => void)[] = [];
+  /** @internal */
+  readonly afterRejection: ((error: unknown) => void)[] = [];
   readonly #link: Link;
   readonly #options: CallOptions;
   readonly #contents = new Map<string, Contents>();
@@ -234,6 +236,7 @@ export class Transaction {
       });
     } catch (error) {
       for (const holding of fresh) holding.isCompleting = error instanceof Unknown;
+      for (const notify of this.afterRejection) notify(error);
       throw error;
     }
   }

@@ -48,19 +48,17 @@ export class Steps {
         ));
       }
     };
-    let [isInTransaction, committed]: [boolean, Json?] = [false];
+    let committed: Json | undefined;
     const within = (transaction: Transaction): { done(output: T): void } => ({
       done: (output) => {
         const { path } = new Within(transaction, { link, path: holding.path });
         const value = encode(output);
         transaction.add({ op: "tasks step", path, token: this.#token, name, value }, ignore);
-        isInTransaction = true;
+        transaction.afterRejection.push((error) => this.#judge(error, true));
         transaction.afterCommit.push(() => (committed = value));
       },
     });
-    const output = await (async () => work({ key: begun.key, within }))().catch((error: unknown) => {
-      throw this.#judge(error, isInTransaction);
-    });
+    const output = await work({ key: begun.key, within });
     if (committed !== undefined) return codec.decode(committed);
     // The first output that was stored wins, so the response may have a different one.
     const reply = await this.#send("POST", "finish-step", { query: { name }, body: encode(output) });

@@ -82,7 +82,7 @@ async function report(session: Session, { path, grant }: Holding, ending: Ending
     if (!(error instanceof NotDone) || ending.route !== "done" || !ending.body) throw error;
     await session.insist({
       ...request,
-      body: error.code === "too-large" ? { dropped: "too-large" } : undefined,
+      body: { dropped: error.code === "too-large" ? "too-large" : "unencodable" },
     });
   }
 }
@@ -236,7 +236,12 @@ export class Worker<T, R, P> {
         undo && history ? undo(attempt, historyOf(this.path, history)) : this.handler(attempt);
       const value = await underGuard({ link, holding }, work);
       if (steps.verdict) throw steps.verdict;
-      return { result: "done", route: "done", body: undo ? undefined : resultOf(codecs.result, value) };
+      if (undo || value === undefined) return { result: "done", route: "done" };
+      // A handler may return something by accident, which must not end up in the cluster's log.
+      const { grant } = holding;
+      const isUnwanted = grant && "keeps_result" in grant && grant.keeps_result === false;
+      const body = isUnwanted ? { dropped: "not-kept" } : resultOf(codecs.result, value);
+      return { result: "done", route: "done", body };
     } catch (thrown) {
       // A handler that gives up because of `attempt.stopping` hasn't failed.
       const isStop =
