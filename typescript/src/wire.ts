@@ -174,6 +174,7 @@ export interface components {
       kind: components["schemas"]["GrantKind"];
       path: string;
     };
+    MissingResult: "no-room" | "not-kept" | "too-large" | "unencodable";
     OpenedSession: {
       cluster?: string | null;
       number: number;
@@ -356,7 +357,7 @@ export interface components {
       error: string | null;
       id: components["schemas"]["TaskNumber"];
       id_text: string;
-      no_result?: ("no-room" | "not-kept" | "too-large" | "unencodable") & Record<string, never>;
+      no_result?: components["schemas"]["MissingResult"];
       outcome: "dead" | "done" | "pending" | "removed";
       progress?: components["schemas"]["Data"] | null;
       result?: components["schemas"]["Data"] | null;
