@@ -84,7 +84,6 @@ fn arguments(name: &str, usage: &str) -> String {
         "DURATION" => "1h".into(),
         "RIGHTS" => "read".into(),
         "NUMBER/PERIOD" => "10/s".into(),
-        "DURATION" => "1h".into(),
         "SIZE" => "1MiB".into(),
         "ACTION" => "reject".into(),
         "FILE" if name == "import" => "export.jsonl".into(),

@@ -13,7 +13,7 @@ use crate::fixture::{Fixture, parse};
 
 /// Returns the worker that `command` would run. No signal can stop it.
 fn worker(command: &Command) -> Worker<'_> {
-    let Command::Tasks(Tasks::Work { at, concurrency, handler, settings }) = command else {
+    let Command::Tasks(Tasks::Work { at, concurrency, handler, settings, .. }) = command else {
         panic!("{command:?}")
     };
     Worker {
