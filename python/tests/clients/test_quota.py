@@ -36,3 +36,18 @@ def test_a_task_finishes_its_steps_and_loses_only_its_result(launch: Launch, obs
     handler.finish(value="x" * 200_000)
     with pytest.raises(NoResult, match="is done, but there was no space"):
         observer.tasks.result(task, timeout=WAIT)
+
+
+def test_a_result_that_is_smaller_than_its_task_is_kept(launch: Launch, observer: Observer) -> None:
+    task = observer.tasks.submit("a" * 5_000, keep_result=60).id
+    driver = launch()
+    driver.start("work", concurrency=1)
+    handler = driver.scope("task", attempt=1)
+    with pytest.raises(NotDone, match="quota"):
+        for number in range(100):
+            observer.map.put(str(number), "x" * 100_000)
+    with pytest.raises(NotDone, match="quota"):
+        for number in range(1_000):
+            observer.map.put(f"small {number}", "x" * 1_000)
+    handler.finish(value="receipt")
+    assert observer.tasks.result(task, timeout=WAIT) == "receipt"

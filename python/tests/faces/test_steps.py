@@ -96,6 +96,23 @@ async def test_a_producer_gets_the_result_or_the_error(atomix: Client, path: str
     await together(produce, work)
 
 
+async def test_a_worker_only_sends_a_result_that_is_wanted(atomix: Client, relay: Relay, path: str) -> None:
+    jobs = atomix.task_queue(path, int)
+    tasks = [await jobs.submit(1, keep_outcome=True), await jobs.submit(2, keep_result=60)]
+
+    async def handle(attempt: Attempt[int]) -> str:
+        if attempt.data == 2:
+            worker.stop()
+        return f"secret {attempt.data}"
+
+    async with Client(relay.url) as far:
+        worker = far.task_queue(path, int).worker(handle)
+        await worker.run()
+    assert await jobs.result(tasks[1].id) == "secret 2" and b"secret 1" not in b"".join(relay.requests)
+    with pytest.raises(NoResult, match="wasn't kept"):
+        await jobs.result(tasks[0].id)
+
+
 async def test_a_proxy_that_rejects_a_result_does_not_hold_up_its_task(relay: Relay, path: str) -> None:
     async with Client(relay.url) as far:
         jobs = far.task_queue(path, int)

@@ -179,8 +179,8 @@ fn records(kind: Kind, source: u64, mut state: Stored, now: ClusterTime) -> Resu
             let first = has_setup.then_some(Ok(Record::Settings(setup))).into_iter();
             let origin = move |id| Origin { queue: source, id };
             let queued = queue.records.map(move |read| {
-                read.map(|(id, (record, journal))| {
-                    Record::Queued(record, id.map(origin), journal.map(Box::new))
+                read.map(|(id, (record, worklog))| {
+                    Record::Queued(record, id.map(origin), worklog.map(Box::new))
                 })
             });
             return Ok(Box::new(

@@ -5,7 +5,7 @@ use atomix::resource::encoding::Any;
 use serde::{Deserialize, Serialize};
 
 use super::exact;
-use super::journal::present;
+use super::worklog::present;
 
 /// The version of the export format.
 pub(super) const FORMAT: u32 = 1;

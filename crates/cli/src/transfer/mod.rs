@@ -9,10 +9,10 @@ mod data;
 mod exact;
 pub(crate) mod export;
 pub(crate) mod import;
-mod journal;
 mod line;
 mod progress;
 mod record;
+mod worklog;
 
 use std::io;
 

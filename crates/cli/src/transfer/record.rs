@@ -13,8 +13,8 @@ use atomix::messaging::journal::Journal;
 use atomix::messaging::journal::op::{ExportedItem, History, READERS, is_valid_name};
 use atomix::queue::Queue;
 use atomix::queue::op::{
-    AttemptEnd, Extras, JournalRecord, KeptRecord, NewTask, Origin, Policy, QueueRecord, RatedSettings,
-    ScheduleRecord, Span, TaskRecord,
+    AttemptEnd, Extras, KeptRecord, NewTask, Origin, Policy, QueueRecord, RatedSettings, ScheduleRecord,
+    Span, TaskRecord, WorklogRecord,
 };
 use atomix::resource::encoding::{Any, decode_value, encode_value};
 use atomix::resource::{Bytes, Index, Resource, limits};
@@ -25,8 +25,8 @@ use atomix::{JournalError, Position, QueueSettings, Retention, WhenFull};
 use serde::{Deserialize, Serialize};
 
 use super::data::{self, Form};
-use super::journal::{result_line, result_of, take_journal, with_journal};
 use super::line::{self, Element, Entry, Line, RateLimit};
+use super::worklog::{result_line, result_of, take_worklog, with_worklog};
 
 /// The resource types that can be exported.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -79,7 +79,7 @@ pub(super) enum Record {
     Value { value: Bytes, ttl_ms: Option<u64> },
     Long(i64),
     Settings(QueueSetup),
-    Queued(QueueRecord, Option<Origin>, Option<Box<JournalRecord>>),
+    Queued(QueueRecord, Option<Origin>, Option<Box<WorklogRecord>>),
     Result(KeptRecord),
     Permits(u32),
     Latch { count: u64, left: u64 },
@@ -153,9 +153,9 @@ impl Record {
                 Line::Long { path, value: Form::Value.written(&bytes) }
             }
             Record::Settings(setup) => Line::Queue(settings_line(path, setup)),
-            Record::Queued(QueueRecord::Task(record), origin, journal) => {
-                let journal = journal.map(|journal| *journal).unwrap_or_default();
-                Line::Task(with_journal(task_line(path, record, origin), journal).into())
+            Record::Queued(QueueRecord::Task(record), origin, worklog) => {
+                let worklog = worklog.map(|worklog| *worklog).unwrap_or_default();
+                Line::Task(with_worklog(task_line(path, record, origin), worklog).into())
             }
             Record::Result(result) => Line::Result(result_line(path, result)),
             Record::Queued(
@@ -401,7 +401,7 @@ fn task_line(path: String, record: TaskRecord, origin: Option<Origin>) -> line::
 }
 
 fn task_of(mut line: line::Task) -> Result<Record, String> {
-    let journal = take_journal(&mut line)?.map(Box::new);
+    let worklog = take_worklog(&mut line)?.map(Box::new);
     let error =
         |line::TaskError { attempt, reason, text, age_ms }| (age_ms, AttemptEnd { attempt, reason, text });
     let value = Form::Value.read(line.value)?;
@@ -417,7 +417,7 @@ fn task_of(mut line: line::Task) -> Result<Record, String> {
         tick: line.tick,
         errors: line.errors.into_iter().map(error).collect(),
     };
-    Ok(Record::Queued(QueueRecord::Task(record), origin, journal))
+    Ok(Record::Queued(QueueRecord::Task(record), origin, worklog))
 }
 
 fn origin_of(text: &str) -> Option<Origin> {

@@ -16,7 +16,8 @@ pub(super) struct TaskCompletion {
     /// The handler's result, up to 256 KiB. The queue only keeps it if the submitter or its settings ask it to.
     #[serde(default, deserialize_with = "present")]
     result: Option<Data>,
-    /// Why you can't send the result that the handler returned.
+    /// Why you don't send the result that the handler returned. Use `not-kept` if the task's `keeps_result`
+    /// is `false`, so that the result doesn't reach the cluster's log needlessly.
     #[schema(inline)]
     dropped: Option<Unsent>,
 }
@@ -24,6 +25,7 @@ pub(super) struct TaskCompletion {
 #[derive(Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 enum Unsent {
+    NotKept,
     TooLarge,
     Unencodable,
 }
@@ -40,6 +42,7 @@ impl TaskCompletion {
             Ok(TaskCompletion { result: Some(Data(result)), .. }) => {
                 encode_value(&result).map_err(|_| Dropped::Unencodable)
             }
+            Ok(TaskCompletion { dropped: Some(Unsent::NotKept), .. }) => Err(Dropped::NotKept),
             Ok(TaskCompletion { dropped: Some(Unsent::TooLarge), .. }) => Err(Dropped::TooLarge),
             Ok(TaskCompletion { dropped: Some(Unsent::Unencodable), .. }) => Err(Dropped::Unencodable),
             Ok(TaskCompletion { dropped: None, .. }) => return Ok(Ending::Done),

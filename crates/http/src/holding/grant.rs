@@ -220,6 +220,9 @@ pub(super) struct Grant {
     /// Present if you must undo the task instead of running it. You only get such a task with `undo=true`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) is_undo: Option<bool>,
+    /// Whether the submitter or the queue's settings ask for the task's result.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) keeps_result: Option<bool>,
     /// How long the task had been due when this attempt began, in milliseconds. Only present if you took the
     /// task with `Prefer: timing`, and the time is known.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -255,6 +258,7 @@ impl Grant {
             attempt: None,
             is_last_attempt: None,
             is_undo: None,
+            keeps_result: None,
             waited_ms: None,
             idempotency_key: None,
             data: None,

@@ -116,7 +116,7 @@ fn missing(why: &NoResult) -> MissingResult {
     match why {
         NoResult::Dropped(Dropped::TooLarge) => MissingResult::TooLarge,
         NoResult::Dropped(Dropped::Unencodable) => MissingResult::Unencodable,
-        NoResult::Dropped(_) => MissingResult::NoRoom,
+        NoResult::Dropped(Dropped::NoRoom) => MissingResult::NoRoom,
         _ => MissingResult::NotKept,
     }
 }

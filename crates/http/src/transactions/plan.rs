@@ -99,13 +99,12 @@ impl Plan {
                 return Err(format!("\"{name}\" appears twice in the transaction: merge the two lists"));
             }
         }
-        let mut plan = Plan {
+        let plan = Plan {
             conditions: parse_list(&lists, IF, CONDITIONS)?,
             reads: parse_list(&lists, READ, READS)?,
             effects: parse_list(&lists, THEN, EFFECTS)?,
         };
         refuse_repeated_tasks(&plan.effects)?;
-        store_steps_first(&mut plan.effects);
         Ok(plan)
     }
 
@@ -164,20 +163,6 @@ fn refuse_repeated_tasks(effects: &[(Place, Effect)]) -> Parsed<()> {
         }
     }
     Ok(())
-}
-
-/// Moves the completion of a task behind its steps, which the queue would otherwise reject as lost. Neither
-/// operation has a result, so swapping them doesn't change the response.
-fn store_steps_first(effects: &mut [(Place, Effect)]) {
-    for step in 0..effects.len() {
-        let (Place { path, .. }, Effect::StepDone(token, ..)) = &effects[step] else { continue };
-        let completes = |(place, effect): &(Place, Effect)| {
-            place.path == *path && matches!(effect, Effect::TaskDone(done, _) if done == token)
-        };
-        if let Some(done) = effects[..step].iter().position(completes) {
-            effects.swap(done, step);
-        }
-    }
 }
 
 fn parse_list<T>(lists: &[(&str, &Any)], list: &str, table: &[Operation<T>]) -> Parsed<Vec<(Place, T)>> {

@@ -48,7 +48,7 @@ const EXEMPT: &[(&str, &str)] = &[
     (
         "builds or reads a local value of a task",
         "TaskStatus::* TaskHistory::* StepInfo::* StepRefusal::* Dropped::* Policy::* KeySeed::* Complete::new \
-         Assignment::decode JournalRecord::check",
+         Assignment::decode WorklogRecord::check",
     ),
     (
         "reports a `Failure` that has no effect to check, so the simulation of orders has it",

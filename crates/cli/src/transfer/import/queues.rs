@@ -39,7 +39,7 @@ struct Summary {
     /// The number of results, which `records` doesn't include.
     results: u64,
     /// Whether any task has steps or other data that version 0.3.0 added.
-    has_journals: bool,
+    has_worklogs: bool,
 }
 
 /// How far previous imports of the same input got.
@@ -58,7 +58,7 @@ pub(super) async fn import(pass: &mut Pass<'_>) -> Result {
     let Summary { setup, records, first_task, .. } = summary;
     let queue = pass.open::<Queue>(&None).await?;
     let status = queue.query(&Status {}, Consistency::Linearizable).await?.1;
-    if summary.has_journals {
+    if summary.has_worklogs {
         // This query fails during an upgrade, so the import stops before it has written anything.
         queue.query(&Policies {}, Consistency::Linearizable).await?;
     }
@@ -162,7 +162,7 @@ fn summarize(pass: &Pass<'_>) -> Result<Summary> {
     let mut setup = None;
     let mut first_task = None;
     let [mut records, mut tasks, mut origins, mut results] = [0_u64; 4];
-    let mut has_journals = false;
+    let mut has_worklogs = false;
     let mut last_origin = None;
     let mut ascends = true;
     for record in pass.records() {
@@ -171,8 +171,8 @@ fn summarize(pass: &Pass<'_>) -> Result<Summary> {
             setup = Some((line, settings));
         }
         results += u64::from(matches!(record, Record::Result(_)));
-        let Record::Queued(record, origin, journal) = record else { continue };
-        has_journals |= journal.is_some();
+        let Record::Queued(record, origin, worklog) = record else { continue };
+        has_worklogs |= worklog.is_some();
         records += 1;
         if matches!(record, QueueRecord::Task(_)) {
             tasks += 1;
@@ -214,7 +214,7 @@ fn summarize(pass: &Pass<'_>) -> Result<Summary> {
         origins,
         first_task,
         results,
-        has_journals,
+        has_worklogs,
     })
 }
 
@@ -297,9 +297,9 @@ async fn add(pass: &Pass<'_>, queue: &Handle<Queue>, progress: &Progress) -> Res
     for batch in pass.batches() {
         let mut queued = Vec::new();
         for (line, record) in batch? {
-            let Record::Queued(mut record, origin, mut journal) = record else { continue };
+            let Record::Queued(mut record, origin, mut worklog) = record else { continue };
             let passed = pass.input.facts.age_ms(line).unwrap_or_default();
-            for (_, state) in journal.iter_mut().flat_map(|journal| &mut journal.steps) {
+            for (_, state) in worklog.iter_mut().flat_map(|worklog| &mut worklog.steps) {
                 if let StepState::Sleep(left) = state {
                     *left = left.saturating_sub(passed);
                 }
@@ -308,7 +308,7 @@ async fn add(pass: &Pass<'_>, queue: &Handle<Queue>, progress: &Progress) -> Res
                 record.task.delay_ms = record.task.delay_ms.saturating_sub(passed);
             }
             queued
-                .push((origin.filter(|_| progress.uses_origins), (record, journal.map(|journal| *journal))));
+                .push((origin.filter(|_| progress.uses_origins), (record, worklog.map(|worklog| *worklog))));
         }
         for run in queued.chunk_by(|one, next| one.0.is_some() == next.0.is_some()) {
             let origins = Vec::from_iter(run.iter().filter_map(|(origin, _)| *origin));
@@ -334,7 +334,7 @@ async fn add_counted(
     let end = first + records.len() as u64;
     if end > progress.counted {
         let import = progress.import;
-        let (_, total) = if records.iter().any(|(_, journal)| journal.is_some()) {
+        let (_, total) = if records.iter().any(|(_, worklog)| worklog.is_some()) {
             queue.command(&ImportWith { import, first, records }).await?
         } else {
             let records = records.into_iter().map(|(record, _)| record).collect();
@@ -358,7 +358,7 @@ async fn add_once(queue: &Handle<Queue>, origins: Vec<Origin>, records: Vec<Full
     let records = Vec::from_iter(new.map(|(record, _)| record));
     let (_, reply) = if records.is_empty() {
         return Ok(());
-    } else if records.iter().any(|(_, (_, journal))| journal.is_some()) {
+    } else if records.iter().any(|(_, (_, worklog))| worklog.is_some()) {
         queue.command(&ImportOnceWith { records }).await?
     } else {
         let records = records.into_iter().map(|(origin, (record, _))| (origin, record)).collect();

@@ -3,7 +3,9 @@
 use std::borrow::Borrow;
 use std::fmt;
 use std::marker::PhantomData;
-use std::sync::{Mutex, PoisonError};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use atomix_resource::delegation::REQUEST;
 use atomix_resource::encoding::{EncodingError, decode_value};
@@ -22,7 +24,7 @@ use super::{encoded, read};
 use crate::queue::error::QueueError;
 use crate::queue::op::{
     AbortWithin, Add, AddKept, Cancel, Complete, DiscardWithin, Done, Dropped, Enqueue, FinishStep, Inspect,
-    Peek, Pop, Rejected, Selector, Submitted,
+    Peek, Pop, Rejected, Selector, StepRefusal, Submitted,
 };
 use crate::queue::state::Queue;
 
@@ -224,41 +226,50 @@ impl<T: Serialize + DeserializeOwned> TaskQueueWithin<'_, T> {
     /// [`StepWithin::done`](crate::queue::StepWithin::done).
     #[doc(hidden)]
     pub fn finish_step_for_caller(&self, token: Index, name: &str, output: Bytes) {
-        drop(finish_step(&self.0.scope, token, name, output));
+        drop(finish_step(&self.0.scope, token, name, output, Arc::default()));
     }
 }
 
-/// Adds the write that completes a task. The commit leaves out a result for which there is no space.
+/// Adds the write that completes a task. The commit leaves out a result for which there is no space, or which
+/// the cluster doesn't understand yet.
 fn complete(
     scope: &Scope<'_, Queue>,
     request: Sequence,
     result: Option<EncodedResult>,
     lost: &'static str,
 ) -> Deferred<bool> {
-    match result {
-        None => scope.sure_effect("done", &Done { request }, lost),
-        Some(result @ Err(_)) => scope.sure_effect("done", &Complete { request, result }, lost),
-        Some(result) => {
-            let done = scope.sure_effect("done", &Complete { request, result: Err(Dropped::NoRoom) }, lost);
-            scope.prefer_within_quota(&done, &Complete { request, result });
-            done
-        }
+    let Some(result) = result else { return scope.sure_effect("done", &Done { request }, lost) };
+    let dropped = result.as_ref().err().copied().unwrap_or(Dropped::NoRoom);
+    let done = scope.sure_effect("done", &Complete { request, result: Err(dropped) }, lost);
+    if result.is_ok() {
+        scope.prefer_within_quota(&done, &Complete { request, result });
     }
+    scope.fall_back_to(&done, &Done { request });
+    done
 }
 
-/// Adds the write that stores a step's output.
+/// Adds the write that stores a step's output, and sets `is_unstorable` if the output exceeds a limit.
+///
+/// The write goes first, because completing the task would otherwise invalidate its token.
 pub(super) fn finish_step(
     scope: &Scope<'_, Queue>,
     token: Index,
     name: &str,
     output: Bytes,
+    is_unstorable: Arc<AtomicBool>,
 ) -> Deferred<Option<Bytes>> {
-    match FinishStep::new(token, name, output, true) {
-        Ok(finish) => scope.explained_effect("step", &finish, |refusal| {
-            refusal().map(|refusal| Reason::keeping(refusal.to_string(), QueueError::Step(refusal)))
+    let error_of = move |refusal: StepRefusal| {
+        is_unstorable.store(refusal.is_permanent(), Relaxed);
+        QueueError::Step(refusal)
+    };
+    let write = match FinishStep::new(token, name, output, true) {
+        Ok(finish) => scope.explained_effect("step", &finish, move |refusal| {
+            refusal().map(|refusal| Reason::keeping(refusal.to_string(), error_of(refusal)))
         }),
-        Err(refusal) => scope.fail_effect("step", ResourceError::with_effect_of(&QueueError::Step(refusal))),
-    }
+        Err(refusal) => scope.fail_effect("step", ResourceError::with_effect_of(&error_of(refusal))),
+    };
+    scope.apply_first(&write);
+    write
 }
 
 /// The result of the most recent transaction that tried to complete a task.
@@ -297,7 +308,7 @@ impl TakenWithin<'_> {
     /// Like [`done`](Self::done), but also reports the task's [result](crate::DistributedTaskQueue::result). The
     /// value that the handler returns afterward is ignored.
     ///
-    /// If the result [can't be stored](Dropped), the transaction commits without it. The commit fails until the
+    /// If the result [can't be stored](Dropped), the transaction commits without it. It also does so until the
     /// cluster has finished upgrading to version 0.3.0.
     pub fn done_with<R: Serialize + ?Sized>(&self, result: &R) {
         self.complete(Some(encode_result(result)));

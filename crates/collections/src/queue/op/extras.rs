@@ -72,13 +72,23 @@ pub struct Assignment {
     pub extras: Extras,
 }
 
+/// The facts that follow an [`Assignment`] if any of them is true, where older gateways ignore them.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Marks {
+    /// Whether the holder must undo the task.
+    pub is_undo: bool,
+    /// Whether the submitter or the queue's settings ask for the task's result.
+    pub keeps_result: bool,
+}
+
 impl Assignment {
-    /// Decodes the details of a delegated session's grant. The flag says whether the holder must undo the task.
+    /// Decodes the details of a delegated session's grant.
     ///
     /// # Errors
     /// Returns an error if the bytes aren't an assignment.
-    pub fn decode(details: &[u8]) -> Result<(Assignment, bool), EncodingError> {
-        decode_postcard(details).or_else(|_| Ok((decode_postcard(details)?, false)))
+    pub fn decode(details: &[u8]) -> Result<(Assignment, Marks), EncodingError> {
+        decode_postcard(details).or_else(|_| Ok((decode_postcard(details)?, Marks::default())))
     }
 }
 

@@ -3,7 +3,7 @@
 use atomix_resource::Index;
 use serde::{Deserialize, Serialize};
 
-use super::{AttemptEnd, Extras, JournalRecord, NewTask, Returned, ScheduleRecord, Span};
+use super::{AttemptEnd, Extras, NewTask, Returned, ScheduleRecord, Span, WorklogRecord};
 
 /// Identifies the data that is being imported, so that the queue can skip records that it already received.
 /// The ID is usually a hash of the input.
@@ -29,8 +29,8 @@ pub enum QueueRecord {
     Schedule(String, ScheduleRecord, Vec<Span>),
 }
 
-/// A record, along with its journal if it is a task that has one.
-pub type FullRecord = (QueueRecord, Option<JournalRecord>);
+/// A record, along with its worklog if it is a task that has one.
+pub type FullRecord = (QueueRecord, Option<WorklogRecord>);
 
 /// An exported task, along with its history.
 ///

@@ -5,8 +5,8 @@
 
 mod extras;
 mod import;
-mod journal;
 mod tasks;
+mod worklog;
 
 use atomix_resource::grant::{GrantEvent, Verdict, Wait};
 use atomix_resource::{Index, Sequence, SessionId, operations};
@@ -17,8 +17,8 @@ use thiserror::Error;
 pub use self::extras::*;
 #[doc(hidden)]
 pub use self::import::*;
-pub use self::journal::*;
 pub use self::tasks::*;
+pub use self::worklog::*;
 use super::settings::QueueSettings;
 pub use super::settings::{AllSettings, RatedSettings};
 
@@ -181,9 +181,9 @@ operations! {
         67: SetUndoHandler(is_on: bool) -> bool [frees],
         /// Gives up on undoing a task. Returns whether the task needed undoing.
         68: SkipUndo(task: Index) -> bool [frees],
-        /// Like [`Import`], but each task can have a journal.
+        /// Like [`Import`], but each task can have a worklog.
         69: ImportWith(import: ImportId, first: u64, records: Vec<FullRecord>) -> Result<u64, Rejected>,
-        /// Like [`ImportOnce`], but each task can have a journal.
+        /// Like [`ImportOnce`], but each task can have a worklog.
         70: ImportOnceWith(records: Vec<(Origin, FullRecord)>) -> Result<(), Rejected>,
         /// Adds up to [`BATCH_TASKS`] kept results under their original IDs, skipping the IDs that the queue
         /// already knows. Returns how many were added.

@@ -73,7 +73,7 @@ pub enum Rejected {
     HeadersTooLarge,
     /// An imported task's steps or progress exceed their limits.
     #[error("not done: a task's steps or progress exceed their limits, or a step has no name")]
-    BadJournal,
+    BadWorklog,
 }
 
 impl HasEffect for Rejected {

@@ -113,10 +113,11 @@ impl Apply<RunNow> for Queue {
         self.extend();
         let mut is_waiting = false;
         for id in self.select_all(&task) {
+            is_waiting |= self.hasten_undo(id, cx.time());
             let Some(mut task) = self.waiting.remove(id) else { continue };
             task.details.due = task.details.due.min(cx.time());
             if task.has_steps() {
-                task.journal_mut().end_sleeps(cx.time());
+                task.worklog_mut().end_sleeps(cx.time());
             }
             self.waiting.insert(id, task);
             is_waiting = true;

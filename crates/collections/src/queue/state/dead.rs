@@ -24,7 +24,7 @@ impl Queue {
         }
         let Some(mut task) = self.remove_dead(id) else { return false };
         if task.undo().is_some() {
-            task.journal_mut().undo = None;
+            task.worklog_mut().undo = None;
         }
         task.item.attempts = 0;
         // The due time can be in the future, for example if the attempt timed out and the worker then

@@ -14,12 +14,12 @@ use super::control::Control;
 use super::grants::Grant;
 use super::health::Health;
 use super::import::Origins;
-use super::journal::Journal;
 use super::outcomes::Outcomes;
 use super::pacing::Pacing;
 use super::snapshot::{BoundedWaitsForm, ControlForm, LastAttemptsForm};
 use super::snapshot_steps::Head;
 use super::task::{Additions, Details, Task};
+use super::worklog::Worklog;
 use crate::queue::QueueSettings;
 use crate::queue::op::{
     FullRecord, ImportId, Item, Kept, KeptRecord, QueueRecord, Span, TaskRecord, UndoRecord,
@@ -51,12 +51,12 @@ pub struct StoredQueue<I, R> {
 }
 
 /// Reads all tasks in one state (waiting, in progress or dead). A snapshot stores each task's `Item`,
-/// `Details`, `Additions` and `Journal` in four separate lists, which this reader joins.
+/// `Details`, `Additions` and `Worklog` in four separate lists, which this reader joins.
 struct Tasks {
     items: Peekable<Items>,
     details: StoredList<Details>,
     additions: Peekable<StoredList<(Index, Additions)>>,
-    journals: Peekable<StoredList<(Index, Journal)>>,
+    worklogs: Peekable<StoredList<(Index, Worklog)>>,
     is_dead: bool,
 }
 
@@ -71,7 +71,7 @@ impl Tasks {
             items: items.peekable(),
             details: queue.no_list(),
             additions: queue.no_list().peekable(),
-            journals: queue.no_list().peekable(),
+            worklogs: queue.no_list().peekable(),
             is_dead,
         }
     }
@@ -89,9 +89,9 @@ impl Tasks {
         if let Some((_, additions)) = additions.transpose()? {
             *task.additions_mut() = additions;
         }
-        let journal = self.journals.next_if(|next| !next.as_ref().is_ok_and(|(later, _)| *later > id));
-        let journal = journal.transpose()?.map(|(_, journal)| journal.exported(now));
-        Ok(Some((Some(id), (QueueRecord::Task(task.exported(self.is_dead, now)), journal))))
+        let worklog = self.worklogs.next_if(|next| !next.as_ref().is_ok_and(|(later, _)| *later > id));
+        let worklog = worklog.transpose()?.map(|(_, worklog)| worklog.exported(now));
+        Ok(Some((Some(id), (QueueRecord::Task(task.exported(self.is_dead, now)), worklog))))
     }
 }
 
@@ -144,7 +144,7 @@ pub fn stored_queue(
     if has_more(&mut queue)? {
         head = queue.read()?;
         for tasks in &mut states {
-            tasks.journals = queue.list()?.peekable();
+            tasks.worklogs = queue.list()?.peekable();
         }
         results = queue.list()?;
     }
@@ -174,10 +174,10 @@ pub fn stored_queue(
 
 /// Converts an aborted task into one that waits to be undone. Returns `None` if it has no steps.
 fn to_be_undone(record: FullRecord) -> Option<FullRecord> {
-    let (QueueRecord::Task(task), Some(mut journal)) = record else { return None };
-    journal.undo = Some(UndoRecord { is_removed: true, ..UndoRecord::default() });
-    (!journal.steps.is_empty())
-        .then_some((QueueRecord::Task(TaskRecord { is_dead: true, ..task }), Some(journal)))
+    let (QueueRecord::Task(task), Some(mut worklog)) = record else { return None };
+    worklog.undo = Some(UndoRecord { is_removed: true, ..UndoRecord::default() });
+    (!worklog.steps.is_empty())
+        .then_some((QueueRecord::Task(TaskRecord { is_dead: true, ..task }), Some(worklog)))
 }
 
 /// Skips the optional fields that an export doesn't need, and reads the one that follows them.

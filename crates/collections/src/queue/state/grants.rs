@@ -15,7 +15,7 @@ use super::claimer::Claimer;
 use super::measuring::waited_ms;
 use super::task::Task;
 use super::{BYTES_PER_ENTRY, Queue, decide};
-use crate::queue::op::{Assignment, Extras, Given, Item, Reader, Retry, Returned, TaskState, Ticket};
+use crate::queue::op::{Assignment, Extras, Given, Item, Marks, Reader, Retry, Returned, TaskState, Ticket};
 use crate::queue::settings::Timing;
 
 /// How long to wait before retrying delivery to a request that was skipped. This applies if the request's
@@ -230,7 +230,7 @@ impl Queue {
                 token,
                 is_last: !is_undo && self.has_no_attempt_left(&task),
                 has_more: self.is_open(now) && self.next_for(cx, taker, claim).is_some(),
-                is_suspect: !is_undo && task.is_suspect(),
+                is_suspect: task.is_suspect(),
                 key: task.key().map(str::to_owned),
                 tick: task.tick(),
                 value: item.value,
@@ -249,8 +249,8 @@ impl Queue {
         }
         if !is_undo {
             self.in_hand.insert(id, task);
-            self.review_suspect(taker);
         }
+        self.review_suspect(taker);
         Some(item)
     }
 
@@ -277,7 +277,10 @@ impl Queue {
             extras: task.extras().cloned().unwrap_or_default(),
         };
         let mut details = postcard::to_allocvec(&assignment).expect("an assignment can be encoded");
-        details.extend(is_undo.then_some(1));
+        let marks = Marks { is_undo, keeps_result: self.keep_ms(task) > 0 };
+        if marks.is_undo || marks.keeps_result {
+            details.extend(postcard::to_allocvec(&marks).expect("marks can be encoded"));
+        }
         Standing::Held(Held {
             token: grant.lease.map(|lease| lease.token),
             until: until.map(|since_zero| ClusterTime::ZERO.plus(since_zero)),
@@ -359,8 +362,9 @@ impl Queue {
             return;
         };
         self.interrupt_undo(cx, id, Returned::TooSlow);
-        if let Some(mut task) = self.in_hand.remove(&id) {
-            self.review_suspect(owner);
+        let running = self.in_hand.remove(&id);
+        self.review_suspect(owner);
+        if let Some(mut task) = running {
             if cx.is_on(Feature::Evidence) {
                 self.note_failure(cx, owner.session, id, &task);
             } else {
@@ -399,6 +403,7 @@ impl Queue {
             }
             None if self.dead.contains_key(&id) && !self.is_undoing(id) => {
                 self.change_undo(id, |undo| undo.due = None);
+                self.review_suspect(owner);
                 Some(Duration::ZERO)
             }
             None => self.late.remaining(&owner, cx.time()),

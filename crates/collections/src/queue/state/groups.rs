@@ -3,11 +3,12 @@
 //! Each group has up to that many *current* tasks, which remain current until they are completed,
 //! dead-lettered or removed. The group's other tasks are *behind* them and aren't in any lane, so a delivery
 //! never has to scan past them. If the limit was lowered, a group can have more current tasks, but all of them
-//! are then in progress.
+//! are in progress once the new limit has been applied to that group.
 
 use std::ops::Bound::{Excluded, Unbounded};
+use std::time::Duration;
 
-use atomix_resource::{Answer, Apply, CommandContext, Context, Index, QueryContext};
+use atomix_resource::{Answer, Apply, CommandContext, Context, Index, QueryContext, TimerId};
 use imbl::OrdSet;
 use sha2::{Digest, Sha256};
 
@@ -96,8 +97,7 @@ impl Queue {
         let tasks = self.waiting.tasks();
         let own = tasks.get(&id).and_then(|task| GroupPosition::of(id, task));
         let Some(GroupPosition { group, is_behind: true, .. }) = own else { return };
-        let has_not_begun = |task: &Task| task.item.attempts == 0 && !task.has_steps();
-        let may_yield = |other: &Index| *other > id && tasks.get(other).is_some_and(has_not_begun);
+        let may_yield = |other: &Index| *other > id && tasks.get(other).is_some_and(|task| !has_begun(task));
         let Some(other) = self.groups.members(group, false).rfind(may_yield) else { return };
         self.place(group, other, true);
         self.place(group, id, false);
@@ -132,25 +132,51 @@ impl Queue {
         }
     }
 
-    /// Adjusts all groups after the limit has changed.
-    pub(super) fn apply_group_limit(&mut self, cx: &mut Context<'_>) {
-        let mut last = None;
+    /// Adjusts the groups that sort after `last` to a new limit. If they are too many for one log entry, a timer
+    /// continues immediately.
+    pub(super) fn apply_group_limit(&mut self, cx: &mut Context<'_>, mut last: Option<GroupId>) {
+        self.regrouping.clear_all(cx);
+        let mut visited = 0;
         while let Some(group) = self.groups.after(last) {
+            let before = self.groups.current_count(group);
             self.trim_group(cx, group);
             self.fill_group(cx, group);
+            visited += before.max(self.groups.current_count(group));
+            if visited >= BATCH_TASKS {
+                return self.regrouping.set(cx, group.to_be_bytes(), Duration::ZERO);
+            }
             last = Some(group);
         }
     }
 
+    /// Continues [`Queue::apply_group_limit`] if `timer` was set for that.
+    pub(super) fn continue_regrouping(&mut self, cx: &mut Context<'_>, timer: TimerId) {
+        if let Some(last) = std::iter::from_fn(|| self.regrouping.next_due(cx, timer)).last() {
+            self.apply_group_limit(cx, Some(GroupId::from_be_bytes(last)));
+        }
+    }
+
     /// Returns a task to the waiting tasks after an attempt, during which its group's limit may have been
-    /// lowered.
+    /// lowered. If that put an older task behind it that had already begun, the two change places.
     pub(super) fn requeue(&mut self, cx: &mut Context<'_>, id: Index, task: Task) {
         let group = self.policy.group_concurrency.and_then(|_| task.group()).map(id_of);
         self.waiting.insert(id, task);
-        if let Some(group) = group {
-            self.trim_group(cx, group);
+        let Some(group) = group else { return };
+        self.trim_group(cx, group);
+        let is_current = self.groups.0.contains(&GroupPosition { group, is_behind: false, id });
+        let goes_first =
+            |other: &Index| *other < id && self.waiting.tasks().get(other).is_some_and(has_begun);
+        let oldest = self.groups.members(group, true).next();
+        if let Some(older) = oldest.filter(|other| is_current && goes_first(other)) {
+            self.revoke(cx, id);
+            self.place(group, id, true);
+            self.place(group, older, false);
         }
     }
+}
+
+fn has_begun(task: &Task) -> bool {
+    task.item.attempts > 0 || task.has_steps()
 }
 
 impl Apply<CancelGroup> for Queue {

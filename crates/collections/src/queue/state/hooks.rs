@@ -11,9 +11,9 @@ use atomix_resource::{
     SizeChange, StateSize,
 };
 
-use super::journal::JOURNAL_MEMORY;
 use super::results::{KEPT_BYTES, KEPT_MEMORY};
 use super::task::{TASK_BYTES, Task};
+use super::worklog::WORKLOG_MEMORY;
 use super::{Queue, decide, of_session};
 use crate::queue::op::{self, Reader, Unwatch, Watch};
 use crate::queue::settings::QueueSettings;
@@ -184,9 +184,9 @@ impl Queue {
             }
             op::AddKept::NUMBER => {
                 let tasks = postcard::from_bytes::<op::AddKept>(body).ok()?.tasks;
-                let journals = if measure == Measure::Memory { tasks.len() * JOURNAL_MEMORY } else { 0 };
+                let worklogs = if measure == Measure::Memory { tasks.len() * WORKLOG_MEMORY } else { 0 };
                 let tasks = added(measure, tasks.into_iter().map(|(task, _)| task));
-                return Some(SizeChange::adding(tasks.after + journals));
+                return Some(SizeChange::adding(tasks.after + worklogs));
             }
             op::BeginStep::NUMBER => return Some(self.growth_by_step(&postcard::from_bytes(body).ok()?)),
             _ => return None,

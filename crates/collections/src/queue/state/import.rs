@@ -10,12 +10,13 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::Queue;
-use super::journal::Journal;
 use super::keys::Admission;
 use super::task::Task;
+use super::worklog::{Undo, Worklog};
 use crate::queue::op::{
     BATCH_TASKS, FullRecord, HasOrigins, Import, ImportId, ImportOnce, ImportOnceWith, ImportWith, Imported,
-    JournalRecord, Origin, QueueRecord, Rejected, SCHEDULES, ScheduleRecord, Span, TaskRecord,
+    Origin, QueueRecord, Rejected, SCHEDULES, ScheduleRecord, Selector, Span, TaskRecord, UndoRecord,
+    WorklogRecord,
 };
 
 /// The number of imports for which a queue remembers its progress.
@@ -71,20 +72,20 @@ impl Queue {
         self.imports.iter().find(|(id, _)| *id == import).map_or(0, |(_, records)| *records)
     }
 
-    fn import_record(&mut self, cx: &mut Context<'_>, (record, journal): FullRecord) {
+    fn import_record(&mut self, cx: &mut Context<'_>, (record, worklog): FullRecord) {
         match record {
-            QueueRecord::Task(task) => self.import_task(cx, task, journal),
+            QueueRecord::Task(task) => self.import_task(cx, task, worklog),
             QueueRecord::Schedule(name, record, local) => self.import_schedule(name, record, local),
         }
     }
 
-    fn import_task(&mut self, cx: &mut Context<'_>, record: TaskRecord, journal: Option<JournalRecord>) {
+    fn import_task(&mut self, cx: &mut Context<'_>, record: TaskRecord, worklog: Option<WorklogRecord>) {
         let is_dead = record.is_dead;
         let is_rerun = record.extras.is_rerun;
         let mut task = Task::imported(record, cx.time());
-        let is_awaited = journal.as_ref().is_some_and(|it| it.keep_ms > 0 || it.progress.is_some());
-        if let Some(journal) = journal {
-            *task.journal_mut() = Journal::imported(journal, is_dead, cx.time());
+        let is_awaited = worklog.as_ref().is_some_and(|it| it.keep_ms > 0 || it.progress.is_some());
+        if let Some(worklog) = worklog {
+            *task.worklog_mut() = Worklog::imported(worklog, is_dead, cx.time());
         }
         if is_dead {
             let id = self.next_number(cx);
@@ -96,13 +97,29 @@ impl Queue {
         // as a task that is about to finish, so that the rerun is still queued behind it.
         let followed = task.key().and_then(|key| self.keys.get(key)).filter(|_| is_rerun);
         match task.key().map_or(Admission::Free, |key| self.admission(key, false, followed.as_slice())) {
-            Admission::Taken(_) => return,
+            Admission::Taken(_) => return self.import_displaced(cx, task),
             Admission::After(first) => task.additions_mut().predecessor = Some(first),
             Admission::Free => {}
         }
         let id = self.add(cx, task);
         if is_awaited {
             self.outcomes.track(id);
+        }
+    }
+
+    /// Treats an imported task whose key is taken as canceled, so that the steps that it has begun are undone. If
+    /// the task that has the key is a copy of it, that task continues those steps instead.
+    fn import_displaced(&mut self, cx: &Context<'_>, mut task: Task) {
+        let seed = |task: &Task| task.worklog().map(|worklog| worklog.seed);
+        let key = Selector::Key(task.key().unwrap_or_default().into());
+        let is_copy = self
+            .select_all(&key)
+            .any(|id| self.task(id).is_some_and(|(_, other)| seed(other) == seed(&task)));
+        if self.undos.has_handler && task.has_steps() && !is_copy {
+            let record = UndoRecord { is_removed: true, ..UndoRecord::default() };
+            task.worklog_mut().undo = Some(Undo { record, due: Some(cx.time()) });
+            let id = self.next_number(cx);
+            self.insert_dead(id, task);
         }
     }
 
@@ -124,9 +141,9 @@ impl Queue {
         if records.len() > BATCH_TASKS {
             return Err(Rejected::TooManyTasks);
         }
-        for (record, journal) in records {
+        for (record, worklog) in records {
             record.check()?;
-            journal.iter().try_for_each(JournalRecord::check)?;
+            worklog.iter().try_for_each(WorklogRecord::check)?;
         }
         let schedules = &self.extension.schedules;
         let is_new = |(record, _): &&FullRecord| matches!(record, QueueRecord::Schedule(name, ..) if !schedules.contains_key(name));

@@ -15,8 +15,8 @@ use super::keys::TaskKeys;
 use super::task::Task;
 use super::{BYTES_PER_ENTRY, Queue};
 use crate::queue::op::{
-    Clear, Contains, Done, Full, Given, Inspect, Inspection, Leave, Outcome, Peek, Pop, Push, Reader, Remove,
-    Submit, Take, Unwatch, Watch,
+    BATCH_TASKS, Clear, Contains, Done, Full, Given, Inspect, Inspection, Leave, Outcome, Peek, Pop, Push,
+    Reader, Remove, Submit, Take, Unwatch, Watch,
 };
 
 impl Queue {
@@ -85,7 +85,7 @@ impl Queue {
         if let Some(id) = self.undone_by(owner) {
             self.release(cx, owner);
             self.finish_undo(cx, id);
-            self.set_alarm(cx);
+            self.serve(cx);
             return true;
         }
         let lease = self.grants.get(&owner).and_then(|grant| grant.lease);
@@ -189,7 +189,9 @@ impl Apply<Clear> for Queue {
         let removed = self.waiting.take_all(self.in_hand.keys().copied());
         cx.audit_emptying("clear", begun + removed.len());
         self.tally.canceled += removed.len() as u64;
-        let are_many = removed.len() > self.owners.len() + self.submitters.len() && !self.keeps_results();
+        // Beyond one batch, only tracked tasks get an outcome, even if the queue keeps all results.
+        let keeps_all = self.keeps_results() && removed.len() <= BATCH_TASKS;
+        let are_many = removed.len() > self.owners.len() + self.submitters.len() && !keeps_all;
         for (id, task) in removed.tasks() {
             // Remove tasks one by one while there are watchers, because they need an event for each task. A
             // watcher that falls too far behind loses its watch. Once there are no watchers, the remaining

@@ -25,7 +25,6 @@ mod health;
 mod hooks;
 mod import;
 mod items;
-mod journal;
 mod keys;
 mod last_attempts;
 mod legacy;
@@ -48,6 +47,7 @@ mod tasks;
 mod undo;
 mod waiting;
 mod workers;
+mod worklog;
 
 use atomix_resource::delegation::{Commands, Holdable};
 use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict};
@@ -110,12 +110,14 @@ pub struct Queue {
     /// The request that holds each valid fencing token. Invariant: derived from `grants` and `control`.
     tokens: OrdMap<Index, Caller>,
     /// The owners of suspect tasks in progress, each with the latest end of its session's quarantine.
-    /// Invariant: derived from `grants` and `in_hand`.
+    /// Invariant: derived from `grants`, `in_hand` and `dead`.
     suspects: OrdMap<Caller, ClusterTime>,
     /// The index of deduplication keys. Invariant: derived from `waiting` and `in_hand`.
     keys: TaskKeys,
     /// The index of task groups. Invariant: derived from `waiting` and `in_hand`.
     groups: Groups,
+    /// While a new limit is being applied to the groups, the ID of the last group that has it.
+    regrouping: Deadlines<[u8; 16]>,
     pacing: Pacing,
     control: Control,
     health: Health,
@@ -261,6 +263,7 @@ impl Resource for Queue {
             }
         }
         self.end_pause(cx, timer);
+        self.continue_regrouping(cx, timer);
         self.outcomes.expire(cx, timer);
         self.results.expire(cx, timer);
         // An expired alarm only needs to be removed, because `serve` delivers the tasks that became due.

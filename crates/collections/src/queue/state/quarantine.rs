@@ -15,7 +15,9 @@ impl Queue {
     /// whenever a worker reports that it survived the task.
     pub(super) fn review_suspect(&mut self, owner: Caller) {
         let grant = self.grants.get(&owner);
-        let suspect = grant.filter(|grant| self.in_hand.get(&grant.task).is_some_and(Task::is_suspect));
+        let running =
+            |id| self.in_hand.get(&id).or_else(|| self.dead.get(&id).filter(|_| self.is_undoing(id)));
+        let suspect = grant.filter(|grant| running(grant.task).is_some_and(Task::is_suspect));
         match suspect.and_then(|grant| grant.lease) {
             Some(lease) => self.suspects.insert(owner, lease.since.plus(QUARANTINE)),
             None => self.suspects.remove(&owner),

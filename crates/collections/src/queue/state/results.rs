@@ -9,8 +9,8 @@ use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 
 use super::Queue;
-use super::journal::shorten;
 use super::task::Task;
+use super::worklog::shorten;
 use crate::queue::op::{
     AddKept, BATCH_TASKS, Complete, Dropped, Follow, ImportResults, Kept, KeptRecord, Outcome, Rejected,
     Report, Submitted, Tracking,
@@ -115,7 +115,7 @@ impl Results {
 impl Queue {
     /// Returns how long the queue keeps a task's result, in milliseconds.
     pub(super) fn keep_ms(&self, task: &Task) -> u64 {
-        let asked = task.journal().map_or(0, |journal| journal.keep_ms);
+        let asked = task.worklog().map_or(0, |worklog| worklog.keep_ms);
         asked.max(self.policy.keep_results_ms.unwrap_or(0))
     }
 
@@ -147,7 +147,7 @@ impl Apply<AddKept> for Queue {
         let submitted = self.enqueue(cx, tasks, None)?;
         for (task, keep_ms) in submitted.iter().zip(times).filter(|(_, keep_ms)| *keep_ms > 0) {
             self.outcomes.track(task.id);
-            self.change_journal(task.id, |journal| journal.keep_ms = journal.keep_ms.max(keep_ms));
+            self.change_worklog(task.id, |worklog| worklog.keep_ms = worklog.keep_ms.max(keep_ms));
         }
         Ok(submitted)
     }
@@ -191,7 +191,7 @@ impl Answer<Follow> for Queue {
                 outcome: task.outcome_in(state),
                 attempts: task.item.attempts,
                 error: task.last_failure().cloned(),
-                progress: task.journal().and_then(|journal| journal.progress.clone()),
+                progress: task.worklog().and_then(|worklog| worklog.progress.clone()),
                 result: None,
                 undo: task.undo().map(|undo| undo.record.clone()),
             });

@@ -105,7 +105,7 @@ impl Apply<Adjust> for Queue {
         let yields = settings.is_none() && self.extension.is_configured;
         self.policy = if yields { self.policy.or(policy) } else { policy.or(self.policy) };
         if self.group_limit() != limit {
-            self.apply_group_limit(cx);
+            self.apply_group_limit(cx, None);
         }
         match settings {
             Some(settings) => self.apply(cx, Reconfigure { settings }),

@@ -4,8 +4,8 @@
 //! the attempt has lost its task.
 //!
 //! A full quota must neither repeat finished work nor keep a queue from draining. The leader therefore rejects
-//! only a task's *first* step, before any work is done, and only if the queue has other tasks with steps that
-//! will finish and free their space.
+//! only a task's *first* step, before any work is done, and only if the steps of the queue's other tasks have
+//! used up a reserve. The steps of dead tasks count too, until those tasks are discarded.
 
 use atomix_resource::{
     Answer, Apply, ClusterTime, CommandContext, Index, QueryContext, ResourceId, SizeChange,
@@ -14,15 +14,14 @@ use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
 use super::Queue;
-use super::journal::{JOURNAL_MEMORY, Journal, STEP_MEMORY, Stage, Step};
 use super::task::Task;
+use super::worklog::{STEP_MEMORY, Stage, Step, WORKLOG_MEMORY, Worklog};
 use crate::queue::op::{
     BeginStep, Begun, FinishStep, History, HistoryRecord, KeySeed, OUTPUT_BYTES, PROGRESS_BYTES,
     STEP_NAME_BYTES, STEPS, STEPS_BYTES, SetProgress, StepRefusal, TaskState, UNDO_BYTES,
 };
 
-/// At a full quota, tasks can begin their first step until the steps of a queue's unfinished tasks use this
-/// much memory.
+/// At a full quota, tasks can begin their first step until the steps of a queue's tasks use this much memory.
 const RESERVE: usize = 4 << 20;
 
 /// Derives the source of a task's idempotency keys from facts that are fixed before its first step, so that a
@@ -35,7 +34,7 @@ fn seed_of(queue: ResourceId, id: Index, task: &Task) -> KeySeed {
 
 /// Checks that a task has space for this many more steps and bytes.
 fn check_room(task: &Task, steps: usize, bytes: usize) -> Result<(), StepRefusal> {
-    let used = task.journal().map_or(0, Journal::step_bytes);
+    let used = task.worklog().map_or(0, Worklog::step_bytes);
     let (max_steps, left) = match task.undo() {
         // A task that died at a limit must still leave space for the steps of its undo handler.
         Some(_) => (2 * STEPS, STEPS_BYTES.saturating_sub(task.item.value.len()) + UNDO_BYTES),
@@ -61,16 +60,16 @@ impl Queue {
         id.and_then(|id| Some((id, self.task(id)?.1))).ok_or(StepRefusal::Lost)
     }
 
-    /// Changes the journal of a task in any state, creating the journal if necessary.
-    pub(super) fn change_journal(&mut self, id: Index, change: impl FnOnce(&mut Journal)) {
+    /// Changes the worklog of a task in any state, creating the worklog if necessary.
+    pub(super) fn change_worklog(&mut self, id: Index, change: impl FnOnce(&mut Worklog)) {
         if let Some(mut task) = self.in_hand.remove(&id) {
-            change(task.journal_mut());
+            change(task.worklog_mut());
             self.in_hand.insert(id, task);
         } else if let Some(mut task) = self.waiting.remove(id) {
-            change(task.journal_mut());
+            change(task.worklog_mut());
             self.waiting.insert(id, task);
         } else if let Some(mut task) = self.dead.remove(&id) {
-            change(task.journal_mut());
+            change(task.worklog_mut());
             self.dead.insert(id, task);
         }
     }
@@ -79,8 +78,9 @@ impl Queue {
     pub(super) fn growth_by_step(&self, step: &BeginStep) -> SizeChange {
         let is_first =
             self.held_with(step.token).is_ok_and(|(_, task)| !task.has_steps() && task.undo().is_none());
-        if is_first && self.waiting.step_memory() + self.in_hand.step_memory() >= RESERVE {
-            SizeChange::adding(step.name.len() + STEP_MEMORY + JOURNAL_MEMORY)
+        let used = self.waiting.step_memory() + self.in_hand.step_memory() + self.dead.step_memory();
+        if is_first && used >= RESERVE {
+            SizeChange::adding(step.name.len() + STEP_MEMORY + WORKLOG_MEMORY)
         } else {
             SizeChange::default()
         }
@@ -109,8 +109,8 @@ impl Apply<BeginStep> for Queue {
                 sleep_ms.map_or(Stage::Begun, |ms| Stage::SleepsUntil(ClusterTime(now.0.saturating_add(ms))))
             }
         };
-        let seed = match task.journal() {
-            Some(journal) if task.has_steps() => journal.seed,
+        let seed = match task.worklog() {
+            Some(worklog) if task.has_steps() => worklog.seed,
             _ => seed_of(cx.resource(), id, task),
         };
         let begun = match &stage {
@@ -120,11 +120,11 @@ impl Apply<BeginStep> for Queue {
             Stage::SleepsUntil(_) => Begun::Slept,
         };
         let position = known.map(|(position, _)| position);
-        self.change_journal(id, |journal| {
-            journal.seed = seed;
+        self.change_worklog(id, |worklog| {
+            worklog.seed = seed;
             match position {
-                Some(position) => journal.steps[position].begun_by = (token, call),
-                None => journal.steps.push(Step { name, stage, begun_by: (token, call) }),
+                Some(position) => worklog.steps[position].begun_by = (token, call),
+                None => worklog.steps.push(Step { name, stage, begun_by: (token, call) }),
             }
         });
         if !self.in_hand.contains_key(&id) {
@@ -147,7 +147,7 @@ impl Apply<FinishStep> for Queue {
             Stage::Begun if output.len() > OUTPUT_BYTES => return Err(StepRefusal::TooLarge),
             Stage::Begun => check_room(task, 0, output.len())?,
         }
-        self.change_journal(id, |journal| journal.steps[position].stage = Stage::Stored(output));
+        self.change_worklog(id, |worklog| worklog.steps[position].stage = Stage::Stored(output));
         Ok(None)
     }
 }
@@ -166,7 +166,7 @@ impl Apply<SetProgress> for Queue {
         if !task.undo().is_some_and(|undo| undo.record.is_removed) {
             self.outcomes.track(id);
         }
-        self.change_journal(id, |journal| journal.progress = Some(value));
+        self.change_worklog(id, |worklog| worklog.progress = Some(value));
         Ok(())
     }
 }
@@ -179,7 +179,31 @@ impl Answer<History> for Queue {
         Some(HistoryRecord {
             outcome: task.outcome_in(state),
             errors: aged.collect(),
-            journal: task.journal().map(|journal| journal.exported(now)).unwrap_or_default(),
+            worklog: task.worklog().map(|worklog| worklog.exported(now)).unwrap_or_default(),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use atomix_resource::{Caller, InstanceId, Sequence, SessionId};
+
+    use super::*;
+    use crate::queue::state::grants::Grant;
+
+    #[test]
+    fn l35_the_steps_of_dead_tasks_use_up_the_reserve() {
+        let (mut queue, id, token) = (Queue::default(), Index(1), Index(2));
+        let owner = Caller { session: SessionId(1), instance: InstanceId(0), sequence: Sequence::ZERO };
+        let mut task = Task::plain(Bytes::new(), None);
+        queue.in_hand.insert(id, task.clone());
+        queue.grant(owner, Grant { task: id, lease: None, handed_out: None });
+        queue.tokens.insert(token, owner);
+        let begin = BeginStep { token, name: "s".into(), call: 0, sleep_ms: None };
+        assert_eq!(queue.growth_by_step(&begin).after, 0);
+        let stage = Stage::Stored(vec![0; RESERVE].into());
+        task.worklog_mut().steps.push(Step { name: "s".into(), stage, begun_by: (token, 0) });
+        queue.insert_dead(Index(3), task);
+        assert!(queue.growth_by_step(&begin).after > 0);
     }
 }

@@ -7,7 +7,7 @@ use atomix_resource::{ClusterTime, Index, memory};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::journal::{Journal, Step, Undo, shorten};
+use super::worklog::{Step, Undo, Worklog, shorten};
 use crate::queue::op::{
     AttemptEnd, Extras, Item, KEPT_ERRORS, NewTask, Outcome, Reader, Returned, TaskRecord, TaskState,
 };
@@ -57,7 +57,7 @@ struct RareDetails {
     /// Snapshots also store this field separately. It is shared, because changing one task in a map copies
     /// its neighbors.
     #[serde(skip)]
-    journal: Option<Arc<Journal>>,
+    worklog: Option<Arc<Worklog>>,
 }
 
 /// The parts of a task that versions before 0.1.3 don't store.
@@ -171,16 +171,16 @@ impl Task {
         self.rare().additions.get_or_insert_default()
     }
 
-    pub(super) fn journal(&self) -> Option<&Journal> {
-        self.details.rare.as_ref()?.journal.as_deref()
+    pub(super) fn worklog(&self) -> Option<&Worklog> {
+        self.details.rare.as_ref()?.worklog.as_deref()
     }
 
-    pub(super) fn journal_mut(&mut self) -> &mut Journal {
-        Arc::make_mut(self.rare().journal.get_or_insert_default())
+    pub(super) fn worklog_mut(&mut self) -> &mut Worklog {
+        Arc::make_mut(self.rare().worklog.get_or_insert_default())
     }
 
     pub(super) fn steps(&self) -> &[Step] {
-        self.journal().map_or(&[], |journal| &journal.steps)
+        self.worklog().map_or(&[], |worklog| &worklog.steps)
     }
 
     pub(super) fn has_steps(&self) -> bool {
@@ -188,7 +188,7 @@ impl Task {
     }
 
     pub(super) fn undo(&self) -> Option<&Undo> {
-        self.journal()?.undo.as_ref()
+        self.worklog()?.undo.as_ref()
     }
 
     pub(super) fn needs_undo(&self) -> bool {
@@ -260,7 +260,7 @@ impl Task {
         self.item.value.len()
             + self.key().map_or(0, str::len)
             + self.extras().map_or(0, Extras::bytes)
-            + self.journal().map_or(0, Journal::stored_bytes)
+            + self.worklog().map_or(0, Worklog::stored_bytes)
             + errors
             + TASK_BYTES
     }
@@ -283,7 +283,7 @@ impl Task {
             headers.map(|(name, value)| text(name) + text(value) + size_of::<(String, String)>()).sum();
         let errors: usize = self.errors().iter().map(|(_, error)| text(&error.text)).sum();
         let error_list = errors.min(1) * KEPT_ERRORS * size_of::<(ClusterTime, AttemptEnd)>();
-        let rare = key + group + headers + errors + error_list + self.journal().map_or(0, Journal::memory);
+        let rare = key + group + headers + errors + error_list + self.worklog().map_or(0, Worklog::memory);
         let boxes = size_of::<RareDetails>() + size_of::<Additions>() + 2 * memory::ALLOCATION;
         plain + rare + rare.min(1) * boxes
     }
@@ -319,8 +319,12 @@ impl Task {
     /// Returns whether the task may be crashing its workers.
     ///
     /// A task is suspected if its last two attempts ended because their sessions expired, unless a worker
-    /// reported that its process survived one of them.
+    /// reported that its process survived one of them. Once an undo handler has failed, only its last failure
+    /// counts.
     pub(super) fn is_suspect(&self) -> bool {
+        if let Some(error) = self.undo().and_then(|undo| undo.record.error.as_ref()) {
+            return error.reason == Returned::SessionEnded;
+        }
         let last_two = self.errors().last_chunk::<2>();
         let survived = self.additions().and_then(|additions| additions.survived);
         let may_be_crash =

@@ -5,8 +5,8 @@ use std::ops::Deref;
 use atomix_resource::Index;
 use imbl::OrdMap;
 
-use super::journal::Journal;
 use super::task::Task;
+use super::worklog::Worklog;
 
 /// A map from IDs to tasks, which tracks their total size in a snapshot and in memory.
 #[derive(Clone, Debug, Default)]
@@ -24,7 +24,7 @@ impl TaskMap {
     pub(super) fn insert(&mut self, id: Index, task: Task) {
         self.bytes += task.stored_bytes();
         self.memory += task.memory();
-        self.step_memory += task.journal().map_or(0, Journal::step_memory);
+        self.step_memory += task.worklog().map_or(0, Worklog::step_memory);
         if let Some(replaced) = self.tasks.insert(id, task) {
             self.subtract(&replaced);
         }
@@ -37,7 +37,7 @@ impl TaskMap {
     fn subtract(&mut self, task: &Task) {
         self.bytes -= task.stored_bytes();
         self.memory -= task.memory();
-        self.step_memory -= task.journal().map_or(0, Journal::step_memory);
+        self.step_memory -= task.worklog().map_or(0, Worklog::step_memory);
     }
 
     /// Returns a mutable reference to a task. The caller must not change the task's size, because the totals

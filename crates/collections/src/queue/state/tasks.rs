@@ -227,7 +227,7 @@ impl Apply<Fail> for Queue {
         }
         self.tally.failed += u64::from(reason == Returned::Failed && !is_late);
         self.workers.note_activity(cx, owner.session);
-        if reason == Returned::GivenBack && task.journal().is_some_and(|journal| journal.is_asleep(cx.time()))
+        if reason == Returned::GivenBack && task.worklog().is_some_and(|worklog| worklog.is_asleep(cx.time()))
         {
             // A sleep is no error.
             task.item.returned = Some(reason);

@@ -11,8 +11,8 @@ use imbl::OrdSet;
 
 use super::Queue;
 use super::grants::scrambled;
-use super::journal::{Undo, shorten};
 use super::task::Task;
+use super::worklog::{Undo, shorten};
 use crate::queue::op::{AttemptEnd, Outcome, Retry, Returned, SetUndoHandler, SkipUndo, UndoRecord};
 use crate::queue::settings::Timing;
 
@@ -60,7 +60,7 @@ impl Queue {
         self.settle(cx, id, &task, outcome);
         if self.undos.has_handler {
             let record = UndoRecord { is_removed: outcome == Outcome::Removed, ..UndoRecord::default() };
-            task.journal_mut().undo = Some(Undo { record, due: Some(cx.time()) });
+            task.worklog_mut().undo = Some(Undo { record, due: Some(cx.time()) });
         }
         self.insert_dead(id, task);
     }
@@ -90,7 +90,7 @@ impl Queue {
     pub(super) fn change_undo(&mut self, id: Index, change: impl FnOnce(&mut Undo)) {
         let Some(mut task) = self.remove_dead(id) else { return };
         if task.undo().is_some() {
-            change(task.journal_mut().undo.get_or_insert_default());
+            change(task.worklog_mut().undo.get_or_insert_default());
         }
         self.insert_dead(id, task);
     }
@@ -103,6 +103,14 @@ impl Queue {
             record.attempts = record.attempts.saturating_add(1);
         });
         self.dead.get(&id).cloned()
+    }
+
+    /// Ends the backoff or sleep of a task that waits to be undone. Returns whether the task was waiting.
+    pub(super) fn hasten_undo(&mut self, id: Index, now: ClusterTime) -> bool {
+        let Some(due) = self.dead.get(&id).and_then(|task| task.undo()?.due) else { return false };
+        self.change_undo(id, |undo| undo.due = Some(due.min(now)));
+        self.change_worklog(id, |worklog| worklog.end_sleeps(now));
+        true
     }
 
     /// Records that a task needs no more undoing. A task that was canceled then leaves the queue.
@@ -129,10 +137,14 @@ impl Queue {
         let timing = self.settings.timing;
         self.change_undo(id, |Undo { record, due }| {
             let attempt = record.attempts;
+            // Undoing goes before all other tasks and has no attempt limit, so it could starve them unless each
+            // wait has a minimum.
+            let least = |attempt| Timing::default().wait_after(attempt, random);
             let wait = match retry {
-                Retry::After(wait) | Retry::Postponed(wait) => Duration::from_millis(wait),
-                // The queue's backoff may be zero, which is harmless only if the attempts are limited.
-                _ => timing.wait_after(attempt, random).max(Timing::default().wait_after(attempt, random)),
+                _ if reason == Returned::Cancelled => Duration::ZERO,
+                Retry::Postponed(wait) => Duration::from_millis(wait).max(least(1)),
+                Retry::After(wait) => Duration::from_millis(wait).max(least(attempt)),
+                _ => timing.wait_after(attempt, random).max(least(attempt)),
             };
             *due = Some(cx.time().plus(wait));
             if is_failure {
@@ -167,7 +179,7 @@ impl Apply<SkipUndo> for Queue {
         if is_needed {
             self.revoke(cx, id);
             self.finish_undo(cx, id);
-            self.set_alarm(cx);
+            self.serve(cx);
         }
         is_needed
     }

@@ -15,6 +15,7 @@ mod rejected;
 mod released;
 mod step_model;
 mod steps;
+mod steps_combined;
 mod task_model;
 mod tasks;
 mod unconfirmed;

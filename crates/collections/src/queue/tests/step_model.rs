@@ -275,6 +275,10 @@ impl World {
         let result = step.pick(&[Ok(Bytes::from_static(&[1])), Err(Dropped::NoRoom)]);
         let is_undo = at.is_some_and(|at| self.tasks[at].undo.is_some());
         let (wait, is_final) = (step.pick(&[0, 0, SECOND]), !is_undo && step.one_in(3));
+        // An undo handler waits for at least the default backoff. That is below a second after two attempts, so
+        // ask for more after the later ones.
+        let undos = at.and_then(|at| self.tasks[at].undo.as_ref()).map_or(0, |undo| undo.attempts);
+        let wait = if undos > 2 { SECOND << (undos - 2).min(10) } else { wait };
         let has_counted = if step.name == "Complete" {
             self.client.run(Complete { request, result: result.clone() })
         } else {
@@ -289,9 +293,28 @@ impl World {
             _ if task.is_aborted => self.cancel(at),
             "Complete" if is_undo => self.finish_undo(at),
             "Complete" => self.remove(at, Some(result)),
-            _ if is_undo => task.due = self.now + wait,
+            _ if is_undo => task.due = self.now + wait.max(SECOND),
             _ if is_final => self.bury(at, false),
-            _ => (task.state, task.due) = (TaskState::Waiting, self.now + wait),
+            _ => {
+                (task.state, task.due) = (TaskState::Waiting, self.now + wait);
+                self.yield_to_older(at);
+            }
+        }
+    }
+
+    /// Lets the oldest task that is behind a failed one take its place, if it is older and has begun.
+    fn yield_to_older(&mut self, at: usize) {
+        self.balance();
+        let Task { group, is_current, .. } = self.tasks[at];
+        let is_behind =
+            |task: &&mut Task| task.group == group && task.state == TaskState::Waiting && !task.is_current;
+        if is_current
+            && self.policy.group_concurrency.is_some()
+            && let Some(older) = self.tasks[..at].iter_mut().find(is_behind)
+            && (older.attempts > 0 || !older.steps.is_empty())
+        {
+            older.is_current = true;
+            self.tasks[at].is_current = false;
         }
     }
 
@@ -394,13 +417,13 @@ impl World {
             errors: Vec::new(),
         };
         let (undo, seed) = (is_dead.then(UndoRecord::default), KeySeed([self.imported as u8; 16]));
-        let journal = JournalRecord {
+        let worklog = WorklogRecord {
             seed,
             steps: vec![("a".into(), StepState::Begun)],
             undo: undo.clone(),
-            ..JournalRecord::default()
+            ..WorklogRecord::default()
         };
-        let record = (QueueRecord::Task(record), Some(journal));
+        let record = (QueueRecord::Task(record), Some(worklog));
         if step.name == "ImportWith" {
             self.client
                 .run(ImportWith { import: ImportId(seed.0), first: 0, records: vec![record] })
@@ -446,7 +469,7 @@ impl World {
                 other => (name.clone(), other.clone()),
             });
             assert_eq!(
-                self.client.ask(History { task: task.id }).unwrap().journal.steps,
+                self.client.ask(History { task: task.id }).unwrap().worklog.steps,
                 Vec::from_iter(steps)
             );
         }

@@ -357,8 +357,8 @@ fn an_export_has_results_and_steps_and_an_aborted_task_waits_to_be_undone() {
     };
     let stored = stored_queue(Stored::new(read_at, range), ClusterTime::ZERO).unwrap();
     assert!(stored.has_undo_handler && stored.settings.get_group_concurrency() == Some(2));
-    let journals = stored.records.map(|record| record.unwrap().1.1.unwrap());
-    let found = journals.map(|journal| (journal.steps.len(), journal.undo.unwrap().is_removed));
+    let worklogs = stored.records.map(|record| record.unwrap().1.1.unwrap());
+    let found = worklogs.map(|worklog| (worklog.steps.len(), worklog.undo.unwrap().is_removed));
     assert_eq!(Vec::from_iter(found), [(0, false), (2, true)]);
     assert_eq!(Vec::from_iter(stored.results.map(|result| result.unwrap().ttl_ms)), [3_600_000]);
 }
@@ -395,7 +395,8 @@ fn the_bytes_of_steps_never_change() {
             r"e\x00\x00\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x01\x00\x01\x00\x01\x00",
             r"\x00\x01\x01\x01\x00\x88\'\n\x00\x00\x00\x01\x02\xd86\xc0>\x01\xf0.\x00\x00\x01\x00\x01",
             r"\x01\x01\x00\x00\x00\x00\x01\x01\xc0>\x00\x00\x00\x00\x01\x00\x01\x02\x01\x00\x01\x01",
-            r"\x01\x80\xdd\xdb\x01\x01\x01\x80\xdd\xdb\x01\x00\x00\x01\xc0>\x80\xdd\xdb\x01\x01\x01",
+            r"\x01\x80\xdd\xdb\x01\x01\x01\x80\xdd\xdb\x01\x00\x00\x00\x00",
+            r"\x00\x01\xc0>\x80\xdd\xdb\x01\x01\x01",
             r"\x07y\xae\x7f\xc2\x95n\\\xe1\xf8\x8dO-\xb6fs\xb6\x02\x01s\x01\x01\x08\xc8e\x00\x01z\x02",
             r"\xe8\x07\xc8e\x01\x00\x01\xd86\x80\xdd\xdb\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00",
             r"\x00\x00\x00\x00\x00\x00\x00\x00\x01\x00\x00\x00\x00\x00\x01\x00\x01\xf0.\x80\xdd\xdb",

@@ -217,10 +217,11 @@ pub(super) fn describe(kind: Kind, promise: &Promise) -> Result<Grant> {
         return super::shards::describe(grant, details);
     }
     if kind.is_taken() {
-        let (Assignment { id, attempt, is_last, key, extras }, is_undo) =
+        let (Assignment { id, attempt, is_last, key, extras }, marks) =
             Assignment::decode(details).map_err(|error| Problem::new(Code::Unreadable, error))?;
         grant.attempt = Some(attempt);
-        grant.is_undo = is_undo.then_some(true);
+        grant.is_undo = marks.is_undo.then_some(true);
+        grant.keeps_result = (kind == Kind::Task).then_some(marks.keeps_result);
         if kind == Kind::Task {
             let headers = Some(BTreeMap::from_iter(extras.headers)).filter(|headers| !headers.is_empty());
             let (task, is_last_attempt) = (Some(TaskNumber(id.0)), Some(is_last));

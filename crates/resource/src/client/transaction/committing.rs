@@ -114,6 +114,19 @@ impl Draft {
         if fits { larger } else { commit }
     }
 
+    /// Replaces each write that has an older form with that form. Returns whether there was any.
+    fn use_older_forms(&mut self) -> bool {
+        let mut has_changed = false;
+        for effect in &mut self.effects {
+            if let Some(older) = effect.older.take() {
+                (effect.call.operation.number, effect.call.body) = older;
+                effect.preferred = None;
+                has_changed = true;
+            }
+        }
+        has_changed
+    }
+
     /// Waits for the outcome of [`Draft::submit`].
     pub(super) async fn finish(&mut self, submitted: Option<Submitted>) -> Result<Index, TransactionError> {
         let session = submitted.as_ref().and_then(|_| self.targets.session());
@@ -138,11 +151,18 @@ impl Draft {
                 submitted = self.send()?;
                 continue;
             }
+            if matches!(outcome, Err(SessionError::NotDone(NotDone::UnknownKind))) && self.use_older_forms() {
+                submitted = self.send()?;
+                continue;
+            }
             let (index, decision) = decision_in(outcome, &self.targets, self.all_parts(), &self.effects)?;
             match decision {
                 Ok(replies) => return self.complete(index, replies).await,
                 Err(failure) if comparisons < MAX_COMPARISONS && self.accept_equal_value(&failure) => {
                     comparisons += 1;
+                    submitted = self.send()?;
+                }
+                Err(Failure { cause: Cause::NotAllowed, .. }) if self.use_older_forms() => {
                     submitted = self.send()?;
                 }
                 Err(failure) => {

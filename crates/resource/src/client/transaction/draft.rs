@@ -51,6 +51,8 @@ pub(super) struct DraftEffect {
     pub(super) call: EncodedOperation,
     /// A larger form of `call`, which is sent instead if the commit has enough space.
     pub(super) preferred: Option<EncodedOperation>,
+    /// The number and body that replace those of `call` if the cluster doesn't understand the commit.
+    pub(super) older: Option<(u16, Bytes)>,
     pub(super) expectation: Expectation,
     pub(super) encoding: Encoding,
     pub(super) explain: Explain,
@@ -200,7 +202,7 @@ impl Draft {
 
     /// Removes the write with this part number.
     pub(super) fn withdraw(&mut self, number: usize) {
-        if let Ok(position) = self.effects.binary_search_by_key(&number, |effect| effect.part.number()) {
+        if let Some(position) = self.effects.iter().rposition(|effect| effect.part.number() == number) {
             self.bytes -= self.effects.remove(position).call.body.len() + PART_BYTES;
         }
     }

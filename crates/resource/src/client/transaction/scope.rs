@@ -477,6 +477,28 @@ impl<R: Resource> Scope<'_, R> {
         self.transaction.draft.lock().may_shrink = true;
     }
 
+    /// Offers an older form of the write that returned `result`, which the commit uses if the cluster doesn't
+    /// understand the transaction yet. Both forms must have the same reply.
+    #[doc(hidden)]
+    pub fn fall_back_to<T, O: Operation>(&self, result: &Deferred<T>, command: &O) {
+        let (number, Ok(body)) = self.encode(command) else { return };
+        let mut draft = self.transaction.draft.lock();
+        let slot = Arc::downgrade(&result.slot);
+        if let Some(effect) = draft.effects.iter_mut().rfind(|effect| effect.result.ptr_eq(&slot)) {
+            effect.older = Some((number, body));
+        }
+    }
+
+    /// Moves the write that returned `result` ahead of the writes that were added before it.
+    #[doc(hidden)]
+    pub fn apply_first<T>(&self, result: &Deferred<T>) {
+        let mut draft = self.transaction.draft.lock();
+        let slot = Arc::downgrade(&result.slot);
+        if let Some(position) = draft.effects.iter().rposition(|effect| effect.result.ptr_eq(&slot)) {
+            draft.effects[..=position].rotate_right(1);
+        }
+    }
+
     /// Makes the commit wait until all live clients have received the transaction's events.
     ///
     /// See [`Handle::command_delivered`] for details.
@@ -545,6 +567,7 @@ impl<R: Resource> Scope<'_, R> {
                 part,
                 call,
                 preferred: None,
+                older: None,
                 expectation: Expectation::done(&success),
                 encoding: encoding_of::<R>(),
                 explain,

@@ -2,7 +2,7 @@
 //! permissions and feature versions the command needs, and how much it could grow the state.
 
 use atomix_protocol::access::Right;
-use atomix_protocol::envelope::OpenResource;
+use atomix_protocol::envelope::{OpenResource, Operation};
 use atomix_protocol::feature::Feature;
 use atomix_protocol::{InstanceId, Sequence, SessionId};
 use atomix_session::{Growth, KindLevel};
@@ -83,11 +83,36 @@ impl Registry {
                 let growth = call.and_then(|call| growth(self.kinds.get(ask.resource_kind.as_str()), call));
                 growth.filter(|growth| *growth != Growth::Frees).unwrap_or(Growth::Reads)
             }
-            Command::Act(_, Action::End { name, call: Some(call), .. } | Action::Extend(name, _, call)) => {
-                growth(self.kind_at(name), call).unwrap_or(Growth::Frees)
-            }
+            Command::Act(
+                key,
+                Action::End { name, number, call: Some(call), .. } | Action::Extend(name, number, call),
+            ) => match growth(self.kind_at(name), call).unwrap_or(Growth::Frees) {
+                Growth::Stores => {
+                    self.growth_by_holder(measure, key.session, *number, call).unwrap_or(Growth::Stores)
+                }
+                declared => declared,
+            },
             Command::Act(..) => Growth::Frees,
         }
+    }
+
+    /// Predicts the net growth from a call about the grant with this number, as for a client's own session. For
+    /// example, a task's result may be smaller than the task that it replaces.
+    fn growth_by_holder(
+        &self,
+        measure: Measure,
+        session: SessionId,
+        number: u64,
+        call: &Call,
+    ) -> Option<Growth> {
+        let (instance, ..) =
+            self.state.delegations.get(session)?.grants().find(|(.., grant)| grant.number == number)?;
+        self.growth_by_operation(
+            measure,
+            session,
+            Operation { instance, number: call.number },
+            call.body.clone(),
+        )
     }
 
     /// Returns whether a new request for a grant would add data that outlives its session.

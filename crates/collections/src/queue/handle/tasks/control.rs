@@ -108,7 +108,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     }
 
     /// Ends the delay, backoff or sleep of the waiting task with the given ID, so that it is due now. Returns
-    /// `false` if the task is in progress, dead or no longer in the queue.
+    /// `false` if the task is in progress, dead or no longer in the queue. A dead task that waits to be undone
+    /// counts as waiting, and its undo handler becomes due.
     ///
     /// The task keeps its ID, its attempt count and its place in its group. Like any due task, it still waits
     /// for earlier tasks in that group, for the end of a pause and for the rate limit.

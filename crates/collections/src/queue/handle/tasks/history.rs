@@ -49,8 +49,8 @@ pub struct StepInfo {
 }
 
 impl TaskHistory {
-    fn new(HistoryRecord { outcome, errors, journal }: HistoryRecord) -> Self {
-        let seed = journal.seed;
+    fn new(HistoryRecord { outcome, errors, worklog }: HistoryRecord) -> Self {
+        let seed = worklog.seed;
         let step = |(name, state): (String, StepState)| StepInfo {
             key: seed.key_of(&name),
             name,
@@ -61,7 +61,7 @@ impl TaskHistory {
         TaskHistory {
             outcome,
             errors: errors.into_iter().map(AttemptError::new).collect(),
-            steps: journal.steps.into_iter().map(step).collect(),
+            steps: worklog.steps.into_iter().map(step).collect(),
         }
     }
 

@@ -34,7 +34,9 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     ///
     /// The task is submitted when you call this method, and remains in the queue if you drop the future. If
     /// the client recovers from a lost session, the wait continues. For that purpose, the queue keeps the
-    /// outcome for ten to twenty minutes. If you need the task's value or error, use [`result`](Self::result).
+    /// outcome for ten to twenty minutes. If you need the task's result or error, instead pass
+    /// [`TaskOptions::keep_result`] to [`submit_with`](Self::submit_with), and then call
+    /// [`result`](Self::result) with the ID that it returns.
     ///
     /// # Errors
     /// This method fails in the same cases as [`DistributedTaskQueue::submit`]. If the task was submitted but

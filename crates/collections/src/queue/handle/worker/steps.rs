@@ -2,6 +2,7 @@
 
 use std::any::type_name;
 use std::fmt;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -33,6 +34,8 @@ struct Running {
     key: String,
     /// The most recent transaction that tried to store the output.
     storing: Mutex<Option<Storing>>,
+    /// Whether the output that was last given to a transaction can never be stored.
+    is_unstorable: Arc<AtomicBool>,
 }
 
 /// A handle for storing a step's output as part of a [transaction](atomix_resource::transaction).
@@ -74,6 +77,12 @@ impl Step {
         StepWithin { step: self, transaction }
     }
 
+    /// Makes a failure of the step's work permanent if the work's output can never be stored.
+    fn judge(&self, failure: Failure) -> Failure {
+        let is_final = self.0.is_unstorable.load(Relaxed) && self.committed().is_none();
+        if is_final { Failure::permanent(failure) } else { failure }
+    }
+
     /// Returns the output that a transaction is known to have stored.
     fn committed(&self) -> Option<Bytes> {
         let storing = self.0.storing.lock().unwrap_or_else(PoisonError::into_inner);
@@ -86,14 +95,18 @@ impl StepWithin<'_> {
     /// instead of the value that your closure returns, so both must have the same type.
     ///
     /// If the attempt has lost its task or the step already has an output, the whole transaction is rejected.
+    /// The same goes for an output that is too large or can't be encoded. If your closure then fails, its failure
+    /// is [permanent](Failure::permanent), because every retry would repeat the work.
     pub fn done<V: Serialize + ?Sized>(&self, output: &V) {
-        let Running { attempt, name, storing, .. } = &*self.step.0;
+        let Running { attempt, name, storing, is_unstorable, .. } = &*self.step.0;
         let scope = attempt.0.queue.within(self.transaction);
-        let output = match encode_value(output) {
+        let output = encode_value(output);
+        is_unstorable.store(output.is_err(), Relaxed);
+        let output = match output {
             Ok(output) => output,
             Err(error) => return drop(scope.fail("done", error.not_sent())),
         };
-        let write = finish_step(&scope, attempt.0.ticket.token, name, output.clone());
+        let write = finish_step(&scope, attempt.0.ticket.token, name, output.clone(), is_unstorable.clone());
         let mut last = storing.lock().unwrap_or_else(PoisonError::into_inner);
         if !last.as_ref().is_some_and(|(write, _)| write.is_ready()) {
             *last = Some((write, output));
@@ -155,10 +168,11 @@ impl Attempt {
         let stored = match self.begin(name, None).await? {
             Begun::Stored(output) => output,
             Begun::Run { key } => {
+                let (storing, is_unstorable) = Default::default();
                 let running =
-                    Running { attempt: self.clone(), name: name.into(), key, storing: Mutex::default() };
+                    Running { attempt: self.clone(), name: name.into(), key, storing, is_unstorable };
                 let step = Step(Arc::new(running));
-                let output = encode_value(&work(step.clone()).await?);
+                let output = encode_value(&work(step.clone()).await.map_err(|failure| step.judge(failure))?);
                 self.finish(&step, output).await?
             }
             Begun::Sleeping { .. } | Begun::Slept => {

@@ -85,7 +85,7 @@ async fn undo(queue: &Handle<Queue>, (request, Ticket { id, token, .. }): (Seque
     let is_right = begun == Ok(Begun::Stored(OUTPUT))
         && history
             .as_ref()
-            .is_some_and(|it| it.outcome == Some(Outcome::Removed) && it.journal.steps == steps);
+            .is_some_and(|it| it.outcome == Some(Outcome::Removed) && it.worklog.steps == steps);
     check!(Invariant::ResourceGuarantees, is_right, "an undo handler got {begun:?} and {history:?}")?;
     let is_discarded = queue.command(&DiscardWithin { item: id }).await?.1;
     let is_skipped = queue.command(&SkipUndo { task: id }).await?.1;

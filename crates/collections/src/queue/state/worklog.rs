@@ -1,20 +1,20 @@
-//! A task's *journal*, which holds its progress, its steps and the state of its undoing. Most tasks have none.
+//! A task's *worklog*, which holds its progress, its steps and the state of its undoing. Most tasks have none.
 
 use atomix_resource::{ClusterTime, Index, memory};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::queue::op::{ERROR_BYTES, JournalRecord, KeySeed, StepState, UndoRecord};
+use crate::queue::op::{ERROR_BYTES, KeySeed, StepState, UndoRecord, WorklogRecord};
 
-/// The approximate size of a journal or a step in a snapshot, excluding names and values.
+/// The approximate size of a worklog or a step in a snapshot, excluding names and values.
 const FIXED_BYTES: usize = 24;
 /// The memory of a step, excluding its name and output. A list can have twice the capacity that it needs.
 pub(super) const STEP_MEMORY: usize = 2 * size_of::<Step>() + 2 * memory::ALLOCATION + memory::SHARED_BYTES;
-/// The memory of an empty journal.
-pub(super) const JOURNAL_MEMORY: usize = size_of::<Journal>() + 2 * memory::ALLOCATION + 128;
+/// The memory of an empty worklog.
+pub(super) const WORKLOG_MEMORY: usize = size_of::<Worklog>() + 2 * memory::ALLOCATION + 128;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Journal {
+pub(super) struct Worklog {
     /// How long the task's submitters asked the queue to keep the result, in milliseconds.
     pub(super) keep_ms: u64,
     pub(super) progress: Option<Bytes>,
@@ -49,7 +49,7 @@ pub(super) struct Undo {
     pub(super) due: Option<ClusterTime>,
 }
 
-impl Journal {
+impl Worklog {
     /// Returns the total size of the steps' names and outputs.
     pub(super) fn step_bytes(&self) -> usize {
         let output = |step: &Step| if let Stage::Stored(output) = &step.stage { output.len() } else { 0 };
@@ -66,14 +66,14 @@ impl Journal {
         self.progress.as_ref().map_or(0, Bytes::len) + error.map_or(0, |error| error.text.len())
     }
 
-    /// Returns the approximate size of the journal in a snapshot.
+    /// Returns the approximate size of the worklog in a snapshot.
     pub(super) fn stored_bytes(&self) -> usize {
         self.step_bytes() + self.other_bytes() + (self.steps.len() + 1) * FIXED_BYTES
     }
 
-    /// Returns the approximate memory use of the journal.
+    /// Returns the approximate memory use of the worklog.
     pub(super) fn memory(&self) -> usize {
-        self.step_memory() + self.other_bytes() + JOURNAL_MEMORY
+        self.step_memory() + self.other_bytes() + WORKLOG_MEMORY
     }
 
     pub(super) fn is_asleep(&self, now: ClusterTime) -> bool {
@@ -88,13 +88,13 @@ impl Journal {
         }
     }
 
-    pub(super) fn exported(&self, now: ClusterTime) -> JournalRecord {
+    pub(super) fn exported(&self, now: ClusterTime) -> WorklogRecord {
         let state = |stage: &Stage| match stage {
             Stage::Begun => StepState::Begun,
             Stage::Stored(output) => StepState::Stored(output.clone()),
             Stage::SleepsUntil(end) => StepState::Sleep(end.0.saturating_sub(now.0)),
         };
-        JournalRecord {
+        WorklogRecord {
             keep_ms: self.keep_ms,
             progress: self.progress.clone(),
             seed: self.seed,
@@ -103,9 +103,9 @@ impl Journal {
         }
     }
 
-    /// Creates a journal from an exported record. If the task still needs undoing, that is due immediately.
-    pub(super) fn imported(record: JournalRecord, is_dead: bool, now: ClusterTime) -> Self {
-        let JournalRecord { keep_ms, progress, seed, steps, undo } = record;
+    /// Creates a worklog from an exported record. If the task still needs undoing, that is due immediately.
+    pub(super) fn imported(record: WorklogRecord, is_dead: bool, now: ClusterTime) -> Self {
+        let WorklogRecord { keep_ms, progress, seed, steps, undo } = record;
         let step = |(name, state)| {
             let stage = match state {
                 StepState::Begun => Stage::Begun,
@@ -120,7 +120,7 @@ impl Journal {
             }
             Undo { due: (!record.is_done).then_some(now), record }
         });
-        Journal { keep_ms, progress, seed, steps: steps.into_iter().map(step).collect(), undo }
+        Worklog { keep_ms, progress, seed, steps: steps.into_iter().map(step).collect(), undo }
     }
 }
 

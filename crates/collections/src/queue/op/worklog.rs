@@ -63,6 +63,9 @@ pub enum Dropped {
     /// had no space left.
     #[error("there was no space for the result")]
     NoRoom,
+    /// The worker didn't send the result, because nobody had asked for it when the attempt began.
+    #[error("the result was only requested after its attempt had begun")]
+    NotKept,
 }
 
 impl Dropped {
@@ -236,7 +239,7 @@ pub struct UndoRecord {
 
 /// What a task's attempts have recorded, in the form that responses and exports use.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct JournalRecord {
+pub struct WorklogRecord {
     /// How long the task's submitter asked the queue to keep the result, in milliseconds.
     pub keep_ms: u64,
     /// The task's most recent encoded progress.
@@ -249,7 +252,7 @@ pub struct JournalRecord {
     pub undo: Option<UndoRecord>,
 }
 
-impl JournalRecord {
+impl WorklogRecord {
     /// Checks the record against the limits that apply to each of its parts.
     ///
     /// # Errors
@@ -262,7 +265,7 @@ impl JournalRecord {
         let fits = self.steps.len() <= 2 * STEPS
             && self.steps.iter().all(is_valid)
             && self.progress.as_ref().is_none_or(|progress| progress.len() <= PROGRESS_BYTES);
-        if fits { Ok(()) } else { Err(Rejected::BadJournal) }
+        if fits { Ok(()) } else { Err(Rejected::BadWorklog) }
     }
 }
 
@@ -315,5 +318,5 @@ pub struct HistoryRecord {
     /// The task's most recent errors, oldest first, each with its age in milliseconds.
     pub errors: Vec<(u64, AttemptEnd)>,
     /// The task's steps.
-    pub journal: JournalRecord,
+    pub worklog: WorklogRecord,
 }

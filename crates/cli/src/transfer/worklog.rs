@@ -1,6 +1,6 @@
 //! Converts the steps, progress and results of tasks between lines and records.
 
-use atomix::queue::op::{AttemptEnd, JournalRecord, Kept, KeptRecord, KeySeed, StepState, UndoRecord};
+use atomix::queue::op::{AttemptEnd, Kept, KeptRecord, KeySeed, StepState, UndoRecord, WorklogRecord};
 use atomix::resource::Index;
 use atomix::resource::encoding::Any;
 use serde::{Deserialize, Deserializer};
@@ -21,9 +21,9 @@ fn error_of(TaskError { attempt, reason, text, .. }: TaskError) -> AttemptEnd {
     AttemptEnd { attempt, reason, text }
 }
 
-/// Adds a task's journal to its line.
-pub(super) fn with_journal(task: line::Task, journal: JournalRecord) -> line::Task {
-    let JournalRecord { keep_ms, progress, seed, steps, undo } = journal;
+/// Adds a task's worklog to its line.
+pub(super) fn with_worklog(task: line::Task, worklog: WorklogRecord) -> line::Task {
+    let WorklogRecord { keep_ms, progress, seed, steps, undo } = worklog;
     let step = |(name, state)| match state {
         StepState::Begun => line::Step { name, output: None, sleep_ms: None },
         StepState::Stored(output) => {
@@ -48,8 +48,8 @@ pub(super) fn with_journal(task: line::Task, journal: JournalRecord) -> line::Ta
     }
 }
 
-/// Takes the journal out of a task's line. Returns `None` if the task has none.
-pub(super) fn take_journal(task: &mut line::Task) -> Result<Option<JournalRecord>, String> {
+/// Takes the worklog out of a task's line. Returns `None` if the task has none.
+pub(super) fn take_worklog(task: &mut line::Task) -> Result<Option<WorklogRecord>, String> {
     let seed = match task.key_seed.take().map(|text| u128::from_str_radix(&text, 16)) {
         Some(Ok(seed)) => KeySeed(seed.to_be_bytes()),
         None if task.steps.is_empty() => KeySeed::default(),
@@ -64,7 +64,7 @@ pub(super) fn take_journal(task: &mut line::Task) -> Result<Option<JournalRecord
         (None, Some(ms)) => Ok((name, StepState::Sleep(ms))),
         (Some(_), Some(_)) => Err("a step can't have both `output` and `sleep_ms`".to_owned()),
     };
-    let journal = JournalRecord {
+    let worklog = WorklogRecord {
         keep_ms: task.keep_result_ms,
         progress: task.progress.take().map(|progress| Form::Value.read(progress)).transpose()?,
         seed,
@@ -77,8 +77,8 @@ pub(super) fn take_journal(task: &mut line::Task) -> Result<Option<JournalRecord
             error: error.map(error_of),
         }),
     };
-    journal.check().map_err(|refusal| refusal.to_string())?;
-    Ok((journal != JournalRecord::default()).then_some(journal))
+    worklog.check().map_err(|refusal| refusal.to_string())?;
+    Ok((worklog != WorklogRecord::default()).then_some(worklog))
 }
 
 pub(super) fn result_line(path: String, KeptRecord { id, ttl_ms, kept }: KeptRecord) -> line::TaskResult {
