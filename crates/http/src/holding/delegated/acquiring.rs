@@ -160,8 +160,8 @@ impl Polling<'_> {
         let wait = if poll.wait_ms == 0 { Wait::No } else { Wait::Forever };
         let (request, reply) = match self.wanted.before_upgrade() {
             // Decide this before sending the request, because a rejected take may use up its key. Steps arrived
-            // in the same release as `Contend`.
-            Some(older) if !self.contact.client.can_contend().await? => {
+            // in the same release as numbered writes.
+            Some(older) if !self.contact.client.accepts_numbers().await? => {
                 self.send(Request::of(self.path, &older, wait)?, poll).await?
             }
             // The cluster may enable the queue's operations slightly later than that feature.
