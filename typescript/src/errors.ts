@@ -101,7 +101,8 @@ export class Unknown extends AtomixError {
 
   /**
    * Sends the same write again, so that it takes effect at most once, and returns the original call's result.
-   * This works for 9 minutes after that call.
+   * This works for 9 minutes after that call. It throws `Unknown` again if the outcome is still unknown, or
+   * `Lost` if a lost guard prevents another attempt.
    */
   retry(): Promise<unknown> {
     return this.#resend?.() ?? Promise.reject(this);

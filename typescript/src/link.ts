@@ -67,7 +67,8 @@ export class Link {
   readonly updates = new Turns();
   readonly #closing = sharedController();
   readonly #writers: Writer[] = [];
-  #cluster: string | null | undefined;
+  /** For the cluster IDs of other clients' guards, whether they are the ID of this client's cluster. */
+  readonly #isOwnCluster = new Map<string | undefined, boolean>();
   #closed: Promise<void> | undefined;
 
   constructor(options: ClientOptions) {
@@ -134,11 +135,14 @@ export class Link {
     const name = `${request.method} ${request.route}`;
     this.checkOutsideTransaction(name);
     const scope = currentGuards().filter(({ holding }) => !request.completes?.includes(holding));
-    const guards = scope.every(({ link }) => link === this)
-      ? scope.map(({ holding }) => holding)
-      : await this.#guardsInCluster(scope, signal);
+    if (scope.some((it) => it.holding.session?.cluster && this.#sharesCluster(it) === undefined)) {
+      await this.#identifyCluster(scope, signal);
+    }
+    // A guard whose cluster remains unknown can't add its fence, but still stops the write once it is lost.
+    const guards = scope.filter((it) => this.#sharesCluster(it) !== false).map(({ holding }) => holding);
     const maxFences = request.maxFences ?? (FENCED_ROUTES.test(request.route) ? MAX_FENCES : 0);
-    let fences = guards.filter(({ grant }) => grant?.fence).slice(0, maxFences);
+    const fencing = scope.filter((it) => it.holding.grant?.fence && this.#sharesCluster(it));
+    let fences = fencing.map(({ holding }) => holding).slice(0, maxFences);
     const expires = now() + KEY_TIME;
 
     const write: Write = new Write(request.hasPlainKey ? undefined : this.#writers, () => {
@@ -163,11 +167,14 @@ export class Link {
       } catch (error) {
         const code = error instanceof AtomixError ? error.code : undefined;
         if (write.isInDoubt) {
-          const message = `${name} may have taken effect: ${messageOf(error).replace(`${name}: `, "")}`;
-          let retried: Promise<T> | undefined;
+          const obstacle =
+            now() < expires ? messageOf(error).replace(`${name}: `, "") : "it is too late to retry";
+          const message = `${name} may have taken effect: ${obstacle}`;
+          // Another `Unknown` would keep a loop that retries it from ever ending.
+          if (retried && error instanceof Lost) throw new Lost(message);
           // Our own error would claim that nothing was done.
           const cause = error instanceof AtomixError ? undefined : error;
-          throw new Unknown(message, { code, cause }, () => (retried ??= send([])));
+          throw new Unknown(message, { code, cause }, retry);
         }
         write.settle();
         fences = await fencesAfter(error, request, fences);
@@ -176,6 +183,16 @@ export class Link {
       write.settle();
       return parse(reply);
     };
+
+    let retried: Promise<T> | undefined;
+    /** All callers share one retry and its outcome, unless that is still unknown. */
+    const retry = (): Promise<T> =>
+      (retried ??= Promise.resolve([])
+        .then(send)
+        .catch((error: unknown) => {
+          if (error instanceof Unknown) retried = undefined;
+          throw error;
+        }));
 
     const sending = send([signal]);
     for (const holding of fences) {
@@ -190,14 +207,18 @@ export class Link {
     return (this.#closed ??= this.grants.close().finally(() => this.transport.close()));
   }
 
-  /** Returns the guards that belong to this client's cluster, even if other clients have acquired them. */
-  async #guardsInCluster(scope: Guarding[], signal: AbortSignal | undefined): Promise<Holding[]> {
-    const isNear = ({ link }: Guarding): boolean =>
-      link.settings.urls.some((it) => this.settings.urls.includes(it));
-    if (!scope.every(isNear)) {
-      this.#cluster ??= (await this.get("cluster/status", {}, { signal })).as("ClusterStatus").cluster;
+  /** Returns whether a guard belongs to this client's cluster, or `undefined` if that is unknown. */
+  #sharesCluster({ link, holding }: Guarding): boolean | undefined {
+    const isNear = link === this || link.settings.urls.some((it) => this.settings.urls.includes(it));
+    return isNear || this.#isOwnCluster.get(holding.session?.cluster);
+  }
+
+  /** This is repeated for each new ID, because a restore changes the ID of our own cluster too. */
+  async #identifyCluster(scope: Guarding[], signal: AbortSignal | undefined): Promise<void> {
+    const own = (await this.get("cluster/status", {}, { signal })).as("ClusterStatus").cluster;
+    for (const { holding } of scope) {
+      const cluster = holding.session?.cluster;
+      if (own && cluster) this.#isOwnCluster.set(cluster, cluster === own);
     }
-    const own = scope.filter((guard) => isNear(guard) || guard.holding.session?.cluster === this.#cluster);
-    return own.map(({ holding }) => holding);
   }
 }

@@ -64,14 +64,27 @@ export function throwIfAborted(signals: Signals = []): void {
   for (const signal of signals) signal?.throwIfAborted();
 }
 
+/** All of our waits share one event listener, because Node.js warns if a signal has more than ten. */
+const listeners = new WeakMap<AbortSignal, Set<(reason: unknown) => void>>();
+
+function notifyAll({ target }: Event): void {
+  const signal = target as AbortSignal;
+  for (const listener of listeners.get(signal) ?? []) listener(signal.reason);
+}
+
 /** Calls `listener` with the reason when a signal is aborted from now on. Returns a function to undo this. */
 export function onAbort(signals: Signals | undefined, listener: (reason: unknown) => void): () => void {
-  const notify = (event: Event): void => {
-    listener((event.target as AbortSignal).reason);
-  };
-  for (const signal of signals ?? []) signal?.addEventListener("abort", notify);
+  const active = signals?.filter((signal): signal is AbortSignal => signal?.aborted === false) ?? [];
+  for (const signal of active) {
+    const waiting = listeners.get(signal) ?? new Set();
+    if (waiting.size === 0) signal.addEventListener("abort", notifyAll);
+    listeners.set(signal, waiting.add(listener));
+  }
   return () => {
-    for (const signal of signals ?? []) signal?.removeEventListener("abort", notify);
+    for (const signal of active) {
+      const waiting = listeners.get(signal);
+      if (waiting?.delete(listener) && waiting.size === 0) signal.removeEventListener("abort", notifyAll);
+    }
   };
 }
 

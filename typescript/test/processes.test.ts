@@ -78,6 +78,24 @@ test(
   },
 );
 
+test("many workers and calls share SIGTERM and a signal without warnings", PATIENT, async () => {
+  const path = uniquePath();
+  await using program = Program.withClient(
+    server.url,
+    `let warnings = 0;
+    process.on("warning", () => warnings++);
+    const many = (call) => Promise.all(Array.from({ length: 12 }, call));
+    const working = many(() => atomix.taskQueue("${path}/tasks").work(() => {}));
+    const { signal } = new AbortController();
+    await many(() => atomix.value("${path}/value").get({ signal }));
+    process.kill(process.pid, "SIGTERM");
+    await working;
+    console.log(warnings + " " + process.listenerCount("SIGTERM"));`,
+  );
+  assert.equal(await program.line(), "0 0");
+  await program.succeeds();
+});
+
 test("the test server doesn't outlive a process that is killed", PATIENT, async () => {
   await using program = Program.withClient(
     server.url,

@@ -128,7 +128,8 @@ test("a time limit fences a handler, also through another client", PATIENT, asyn
     { signal: stop.signal },
   );
   assert(rejection instanceof Lost && rejection.effect === "not-done");
-  assert.deepEqual([await counter.get(), (await tasks.counts()).dead], [10, 1]);
+  assert.equal(await counter.get(), 10);
+  await until(async () => (await tasks.counts()).dead === 1);
 });
 
 test("a task that doesn't match the schema isn't dead after its last attempt", PATIENT, async () => {

@@ -152,6 +152,36 @@ test("an update keeps stored types and unknown fields", PATIENT, async () => {
   assert.deepEqual(await raw(path), expected);
 });
 
+test("keys that JavaScript can't tell apart are an error, so an update loses neither", PATIENT, async () => {
+  const stored = {
+    $map: [
+      [7, "number"],
+      ["7", "string"],
+    ],
+  };
+  const value = atomix.value(uniquePath());
+  await raw(value.path, stored);
+  await assert.rejects(
+    value.update((same) => same),
+    Undecodable,
+  );
+  assert.deepEqual(await raw(value.path), stored);
+});
+
+test("a write that has taken effect says so, even if its schema throws", PATIENT, async () => {
+  const path = uniquePath();
+  await atomix.queue(path).push("not a URL");
+  await assert.rejects(
+    atomix
+      .queue(
+        path,
+        z.string().refine((it) => new URL(it).host),
+      )
+      .pop(),
+    ResultLost,
+  );
+});
+
 test("a counter is never rounded", PATIENT, async () => {
   const path = uniquePath();
   const [small, large] = [atomix.counter(path), atomix.counter(path, BigInt)];

@@ -96,6 +96,7 @@ export class Feed {
       } finally {
         reply.message.destroy();
       }
+      this.#closing.signal.throwIfAborted();
       // Only the same server can resume without a gap, so try it once more if it was working.
       endpoint = this.isConnected ? reply.endpoint : this.#transport.avoid(reply.endpoint);
       if (this.isConnected) failures = 0;

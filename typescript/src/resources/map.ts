@@ -174,7 +174,10 @@ export class SharedMap<V, K = string> extends Handle {
   }
 }
 
-/** A map in a transaction. If you read an entry and then write it, it keeps what `update` would keep. */
+/**
+ * A map in a transaction. If you `get` an entry and then `put` it, it keeps its unknown fields and stored
+ * types. Only `update` also keeps its TTL.
+ */
 export class MapWithin<V, K = string> extends Within {
   readonly #keys: Codec<K>;
   readonly #values: Codec<V>;

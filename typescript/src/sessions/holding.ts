@@ -40,6 +40,9 @@ export class Holding {
   returning: Promise<void> | undefined;
   /** The pending writes that carry the grant's fence. They must finish before it is released. */
   readonly writes = new Set<Promise<unknown>>();
+  /** Whether the client took the task away at its time limit, which the cluster may not have reached yet. */
+  isOutOfTime = false;
+  #limit = Infinity;
   #loss: Lost | undefined;
   #controller: AbortController | undefined;
   #timer: NodeJS.Timeout | undefined;
@@ -67,11 +70,7 @@ export class Holding {
   loss(): Lost | undefined {
     if (this.session && this.grant && !this.isEnded && !this.#loss) {
       this.session.catchUp();
-      if (now() >= this.#keptUntil) {
-        this.lose(
-          `it wasn't renewed in time (${this.session.obstacle ?? "no response, or a paused process"})`,
-        );
-      }
+      if (now() >= this.#keptUntil) this.#lapse();
     }
     return this.#loss;
   }
@@ -84,6 +83,14 @@ export class Holding {
       this.arrived = now();
       this.#tickLater();
     }
+  }
+
+  /** Makes a task lapse at `time`. It remains valid for longer if its limit was set after it had started. */
+  limitTo(time: number): void {
+    this.#limit = time;
+    if (this.isEnded || this.loss()) return;
+    clearTimeout(this.#timer);
+    this.#tickLater();
   }
 
   lose(cause: string, isLate = false): void {
@@ -100,9 +107,18 @@ export class Holding {
     clearTimeout(this.#timer);
   }
 
-  /** A task is kept for as long as its session, because its queue may still accept a late result. */
+  /** Up to its time limit, a task lasts as long as its session, as its queue may accept a late result. */
   get #keptUntil(): number {
-    return Math.max(this.validUntil, this.kind === "task" ? (this.session?.validUntil ?? 0) : 0);
+    const late = this.kind === "task" ? Math.min(this.session?.validUntil ?? 0, this.#limit) : 0;
+    return Math.max(this.validUntil, late);
+  }
+
+  #lapse(): void {
+    this.isOutOfTime = !this.#loss && now() >= this.#limit;
+    const obstacle = this.session?.obstacle ?? "no response, or a paused process";
+    this.lose(
+      this.isOutOfTime ? "it reached the queue's time limit" : `it wasn't renewed in time (${obstacle})`,
+    );
   }
 
   /** The timer also keeps the process alive. It is short, because timers stop while the machine sleeps. */

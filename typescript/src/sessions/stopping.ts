@@ -14,6 +14,24 @@ class Stop extends Error {
   override name = "AbortError";
 }
 
+/** All workers share one listener, because Node.js warns if SIGTERM has more than ten. */
+const stops = new Set<() => void>();
+
+function stopAll(): void {
+  const all = [...stops];
+  stops.clear();
+  for (const stop of all) stop();
+}
+
+/** Calls `stop` at the next SIGTERM. Returns a function to undo this. */
+function onSigterm(stop: () => void): () => void {
+  if (stops.size === 0) process.once("SIGTERM", stopAll);
+  stops.add(stop);
+  return () => {
+    if (stops.delete(stop) && stops.size === 0) process.off("SIGTERM", stopAll);
+  };
+}
+
 /**
  * Runs a worker or a shard member until it is told to stop, its client is closed or one of its guards is
  * lost. `work` can also abort the controller itself, with an error that this function then throws.
@@ -31,11 +49,10 @@ export async function untilStopped(
   for (const guard of guards) guard.throwIfAborted();
   if (signal?.aborted) return;
   const undo = [onAbort([signal, link.closing], stop), onAbort(guards, (loss) => stopping.abort(loss))];
-  if (!signal) process.once("SIGTERM", stop);
+  if (!signal) undo.push(onSigterm(stop));
   try {
     await work(stopping);
   } finally {
-    process.off("SIGTERM", stop);
     for (const forget of undo) forget();
   }
   const reason: unknown = stopping.signal.reason;

@@ -8,7 +8,7 @@ import type { Query, Reply, Request } from "../net/request.js";
 import { type Transaction, Within } from "../resources/transaction.js";
 import { checkFunction } from "../sessions/guard.js";
 import type { Holding } from "../sessions/holding.js";
-import { duration, ignore } from "../time.js";
+import { duration, ignore, now } from "../time.js";
 import { Codec, type Schema } from "../values/codec.js";
 import type { Json } from "../values/tagged.js";
 import { Dead, Postpone } from "./failures.js";
@@ -97,9 +97,13 @@ export class Steps {
     const [route, query] = [`tasks/${aspect}${holding.path}`, { ...details.query, token: this.#token }];
     holding.loss();
     try {
-      return await link.persist(() =>
-        link.transport.send({ ...details, method, route, query, signals: [holding.signal] }),
-      );
+      return await link.persist(() => {
+        // If the handler has ended without awaiting this request, no signal will end it.
+        if (holding.isEnded && now() >= (holding.session?.validUntil ?? 0)) {
+          throw new Lost(`${holding.toString()} has already ended`);
+        }
+        return link.transport.send({ ...details, method, route, query, signals: [holding.signal] });
+      });
     } catch (error) {
       if (error instanceof Lost) holding.lose("the cluster has taken it away");
       throw this.#judge(error, aspect === "finish-step");

@@ -14,12 +14,15 @@ import { Attempt, type Codecs, resultOf } from "./attempt.js";
 import { Dead, describe, isShortage, Postpone, Retry } from "./failures.js";
 import { type History, historyOf } from "./records.js";
 import { Steps } from "./steps.js";
+import { TimeLimits } from "./time-limit.js";
 import { Span } from "./tracing.js";
 
 /** The most requests for tasks that are in flight at once. */
 const MAX_TAKES = 64;
 /** The delay before a task runs again if its last attempt failed through no fault of its own. */
 const POSTPONEMENT = 5000;
+/** How long to keep a task after its time limit. A release before the cluster's limit would cost no attempt. */
+const OVERTIME = 1000;
 
 // eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- A result is optional.
 type Returned<R> = R | void;
@@ -72,12 +75,16 @@ function endingOf(error: unknown, holding: Holding, hasBegun: boolean): Ending {
   return { result: hasBegun ? "failed" : "unreadable", route: "fail", body };
 }
 
-async function report(session: Session, { path, grant }: Holding, ending: Ending): Promise<void> {
+async function report(session: Session, holding: Holding, ending: Ending): Promise<void> {
+  const { path, grant } = holding;
   const query = { grant: grant?.grant, ...ending.query };
   const request = { method: "POST", route: `tasks/${ending.route}${path}`, query } as const;
   try {
     await session.insist({ ...request, body: ending.body });
   } catch (error) {
+    // A 0.2.0 gateway can't postpone a task. If we kept it, the process might exit and use up an attempt.
+    const isUnrouted = error instanceof NotDone && error.code === "no-route";
+    if (isUnrouted && ending.query?.delay_ms === 0) return session.release(holding);
     // A proxy may reject a result, which must not make its task run again.
     if (!(error instanceof NotDone) || ending.route !== "done" || !ending.body) throw error;
     await session.insist({
@@ -95,6 +102,7 @@ export class Worker<T, R, P> {
    * How many takes to keep in flight. Each costs the cluster a write, so this grows only while they succeed.
    */
   #appetite = 1;
+  readonly #timeLimits: TimeLimits;
 
   constructor(
     private readonly link: Link,
@@ -105,6 +113,7 @@ export class Worker<T, R, P> {
   ) {
     for (const callback of [handler, options.undo ?? handler]) checkFunction(callback);
     duration("grace", options.grace);
+    this.#timeLimits = new TimeLimits(link.transport, path);
     this.#concurrency = options.concurrency ?? 1;
     if (!Number.isInteger(this.#concurrency) || this.#concurrency < 1) {
       throw new RangeError("`concurrency` must be an integer of at least 1");
@@ -193,7 +202,9 @@ export class Worker<T, R, P> {
     span.set("messaging.message.id", String(task));
     span.set("atomix.attempt", attempt ?? 1);
     const warn = (text: string): void => this.link.transport.warn(`task ${task} of ${this.path}: ${text}`);
+    const unwatch = this.#timeLimits.watch(holding);
     const ending = await span.run(() => this.#call(holding, stopping, warn));
+    unwatch();
     let result: string = ending.result;
     try {
       if (holding.isEnded) {
@@ -203,7 +214,12 @@ export class Worker<T, R, P> {
         // transaction did complete the task, releasing it has no effect. Otherwise, it prevents a late
         // commit.
         result = "lost";
-        await this.link.grants.release(holding);
+        if (holding.isOutOfTime && session) {
+          const release = (): Promise<void> => sleep(OVERTIME, [], true).then(() => session.release(holding));
+          session.giveBack(holding, release).catch(ignore);
+        } else {
+          await this.link.grants.release(holding);
+        }
       } else if (session) {
         const reporting = session.giveBack(holding, () => report(session, holding, ending));
         if (!(await happens(reporting, this.link.settings.timeout))) warn("its result isn't confirmed yet");

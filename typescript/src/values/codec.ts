@@ -50,7 +50,13 @@ export class Codec<T> {
 
   /** Decodes the result of a write, which has taken effect even if this fails. */
   decodeResult(json: unknown): T {
-    return this.#validate((json ?? null) as Json, ResultLost);
+    try {
+      return this.decode(json);
+    } catch (error) {
+      // The schema's own error may quote the value.
+      const cause = error instanceof Undecodable ? error.message : `the schema for ${this.#path} has failed`;
+      throw new ResultLost(`the write took effect, but ${cause}`);
+    }
   }
 
   #validate(json: Json, Failure: new (message: string) => Error): T {

@@ -2,6 +2,7 @@
 // whose only key starts with `$`, such as `{"$bytes": "/wA="}`.
 
 import { types } from "node:util";
+import { Undecodable } from "../errors.js";
 
 export type Json = null | boolean | number | string | Json[] | { [name: string]: Json };
 
@@ -83,7 +84,11 @@ export function fieldsOf(json: Json | undefined): Fields | undefined {
     const [kind, digits] = tagOf(key) ?? [];
     return typeof key === "string" ? key : kind === "$int" ? (digits as string) : JSON.stringify(key);
   };
-  return new Map(pairs.map(([key, value]) => [nameOf(key), { key, value }]));
+  const fields = new Map(pairs.map(([key, value]) => [nameOf(key), { key, value }]));
+  if (fields.size < pairs.length) {
+    throw new Undecodable('a stored value has keys that JavaScript would merge, such as 7 and "7"');
+  }
+  return fields;
 }
 
 /** Converts a stored value for the application. */
