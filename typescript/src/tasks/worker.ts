@@ -216,7 +216,7 @@ export class Worker<T, R, P> {
         result = "lost";
         if (holding.isOutOfTime && session) {
           const release = (): Promise<void> => sleep(OVERTIME, [], true).then(() => session.release(holding));
-          session.giveBack(holding, release).catch(ignore);
+          await happens(session.giveBack(holding, release).catch(ignore), CLOSING_TIME);
         } else {
           await this.link.grants.release(holding);
         }
