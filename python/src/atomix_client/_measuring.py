@@ -49,7 +49,7 @@ def _outcome(error: BaseException | None) -> str:
     return "not_done" if isinstance(error, Exception) else "canceled"
 
 
-def _path_label(path: str, known: set[str] = _paths) -> str:
+def _path_label(path: str, known: set[str]) -> str:
     if len(known) < _MAX_PATHS:
         known.add(path)
     return path if path in known else "others"
@@ -120,7 +120,7 @@ class AttemptMeter:
         self._span.set("atomix.attempt", grant["attempt"])
         if (waited := grant.get("waited_ms")) is not None:
             self._span.set("atomix.waited_ms", waited)
-            _record_wait(waited / 1000, {"path": _path_label(self._path)})
+            _record_wait(waited / 1000, {"path": _path_label(self._path, _paths)})
         self._began = now()
 
     def enter(self) -> None:
@@ -150,7 +150,7 @@ class AttemptMeter:
         began, self._began = self._began, None
         if began is None:
             return
-        _record_run((ended or now()) - began, {"path": _path_label(self._path), "result": result})
+        _record_run((ended or now()) - began, {"path": _path_label(self._path, _paths), "result": result})
         self._span.set("atomix.result", result)
         if result in ("failed", "unreadable", "lost"):
             self._span.fail(result)

@@ -19,7 +19,10 @@ BUGS = {
         "holders", "_core/holding.py", 'sent + grant["valid_for_ms"]', 'sent + 2 * grant["valid_for_ms"]'
     ),
     "done_after_commit": Bug(
-        "tasks", "*/_attempt.py", 'self._do("tasks done", token=self._attempt.token)', "return"
+        "tasks",
+        "*/_attempt.py",
+        'self._do("tasks done", token=self._attempt.token, **result_fields(result))',
+        "return",
     ),
     "gap_ignored": Bug(
         "views", "_core/feed.py", 'name == "gap" or self._last_id is None', "self._last_id is None"

@@ -89,7 +89,7 @@ async fn groups_are_listed_in_pages_and_canceled() {
 #[tokio::test(start_paused = true)]
 async fn a_new_worker_completes_tasks_before_the_upgrade_is_final() {
     let as_of_0_2_0 =
-        |registry: Registry| registry.as_of(Feature::AlreadyHeld.name(), 0).as_of("std/queue", 54);
+        |registry: Registry| registry.as_of(Feature::NumberedWrites.name(), 0).as_of("std/queue", 54);
     let world = World::of(Cluster::dev(1).registry(as_of_0_2_0), |gateway| gateway).await;
     let http = &world.http;
     let id = http.post("/v1/tasks/submit/t?keep_outcome=true", 1).await.ok()["id"].take();

@@ -261,11 +261,15 @@ class Adapter:
         path = f"{self.path}/journal"
         line = [*self.atomix, "journal", "follow", path, f"--after={after}", "--json"]
         with subprocess.Popen(line, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
+            has_begun = False
             for text in process.stdout or ():
-                if text.startswith("{"):
-                    scope.send({"ok": [json.loads(text)[field] for field in ("position", "value")]})
-                elif text.rstrip().endswith(f"following {path}"):
+                is_item = text.startswith("{")
+                # A stored item can overtake the notice, which another thread writes to standard error.
+                if not has_begun and (is_item or text.rstrip().endswith(f"following {path}")):
+                    has_begun = True
                     scope.send({"ok": ["following"]})
+                if is_item:
+                    scope.send({"ok": [json.loads(text)[field] for field in ("position", "value")]})
         raise Failed(ERRORS.get(process.returncode, "other"))
 
     def subscribe(self, scope: Scope) -> None:
