@@ -242,7 +242,7 @@ fn count_while_leaders_are_killed(settings: &str, situation: sim::Situation) -> 
 
 /// Ordinary seeds run the journal's workloads with all other faults. This plan makes sure that instances of a
 /// named reader overlap.
-// Rule: L40, L41
+// Rule: L40 L41
 #[test]
 fn overlapping_readers_count_each_event_once_while_leaders_are_killed() {
     let audits = count_while_leaders_are_killed(r#""journals": true"#, sim::Situation::ReadersOverlapped);

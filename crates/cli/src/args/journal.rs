@@ -58,6 +58,7 @@ pub(crate) struct ReaderAt {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   atomix journal create /usage --max-age 7d --max-bytes 64MiB --when-full reject --cluster 127.0.0.1:8701

@@ -38,10 +38,14 @@ fn complete(command: Command, path: &str, is_wanted: &dyn Fn(&str) -> bool) -> C
     }
     // The texts of a struct of arguments would otherwise replace the command's own.
     let [about, long_about, after_help] =
-        [command.get_about(), command.get_long_about(), command.get_after_help()].map(Option::<&StyledStr>::cloned);
+        [command.get_about(), command.get_long_about(), command.get_after_help()]
+            .map(Option::<&StyledStr>::cloned);
     let command = output::build_with_option(command, path);
     let after_help = after_help.or_else(|| command.get_after_help().cloned());
-    command.about(Resettable::from(about)).long_about(Resettable::from(long_about)).after_help(Resettable::from(after_help))
+    command
+        .about(Resettable::from(about))
+        .long_about(Resettable::from(long_about))
+        .after_help(Resettable::from(after_help))
 }
 
 #[cfg(test)]
@@ -56,7 +60,8 @@ mod tests {
     #[test]
     fn a_command_keeps_its_own_texts() {
         let atomix = command_line();
-        let check = atomix.find_subcommand("config").and_then(|config| config.find_subcommand("check")).unwrap();
+        let check =
+            atomix.find_subcommand("config").and_then(|config| config.find_subcommand("check")).unwrap();
         assert!(check.get_after_help().unwrap().to_string().contains("atomix config check"));
     }
 

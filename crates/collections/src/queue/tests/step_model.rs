@@ -487,7 +487,7 @@ impl World {
     }
 }
 
-// Rule: L26, L35, L36
+// Rule: L26 L35 L36
 #[test]
 fn steps_results_and_undoing_do_what_their_model_does() {
     let weights = [

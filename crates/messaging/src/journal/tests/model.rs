@@ -284,7 +284,7 @@ impl Test {
     }
 }
 
-// Rule: L40, L41
+// Rule: L40 L41
 #[test]
 fn a_journal_does_what_its_model_does() {
     let weights =

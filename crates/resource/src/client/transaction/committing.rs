@@ -166,9 +166,15 @@ impl Draft {
                     submitted = self.send()?;
                 }
                 Err(failure) => {
+                    let error = self.error_of(failure);
+                    if matches!(error, TransactionError::Failed(_, ResourceError::NotUnderstood { .. }))
+                        && self.use_older_forms()
+                    {
+                        submitted = self.send()?;
+                        continue;
+                    }
                     self.reads.index = index;
                     self.reads.is_old = true;
-                    let error = self.error_of(failure);
                     return Err(self.diagnosed(error).await);
                 }
             }

@@ -9,6 +9,7 @@ mod draft;
 pub(crate) mod error;
 pub(crate) mod escapes;
 mod failures;
+mod forms;
 pub(crate) mod guard;
 mod nesting;
 pub(crate) mod read;

@@ -40,7 +40,7 @@ const SECOND_COMMAND: &str = "the transaction already has a command for this res
                               as an ID, mark it as `repeatable`";
 
 /// An operation's number and its encoded arguments.
-type Encoded = (u16, Result<Bytes, EncodingError>);
+pub(super) type Encoded = (u16, Result<Bytes, EncodingError>);
 
 type Decode<T> = fn(&[u8]) -> Result<T, EncodingError>;
 
@@ -57,7 +57,7 @@ pub struct EffectId(usize);
 /// The methods that add a condition or a write don't return errors. If one of them fails, the commit returns
 /// the error.
 pub struct Scope<'a, R> {
-    transaction: &'a Transaction,
+    pub(super) transaction: &'a Transaction,
     target: Target,
     handle: &'a Handle<R>,
 }
@@ -193,7 +193,7 @@ impl<R: Resource> Scope<'_, R> {
         })
     }
 
-    fn encode<O: Operation>(&self, operation: &O) -> Encoded {
+    pub(super) fn encode<O: Operation>(&self, operation: &O) -> Encoded {
         (O::NUMBER, CodecOf::<R>::encode_request(&[], operation, self.handle.encoder().max))
     }
 
@@ -454,49 +454,6 @@ impl<R: Resource> Scope<'_, R> {
     ) {
         let mut draft = self.transaction.draft.lock();
         draft.changes.entry(self.target.path.clone()).or_default().diagnose = Some(Box::new(diagnose));
-    }
-
-    /// Offers a form of the write that returned `result` that carries optional data, such as a trace context.
-    /// The commit uses these forms unless they would make it too large. Both forms must have the same reply.
-    #[doc(hidden)]
-    pub fn prefer<T, O: Operation>(&self, result: &Deferred<T>, command: &O) {
-        let (number, Ok(body)) = self.encode(command) else { return };
-        let mut draft = self.transaction.draft.lock();
-        let slot = Arc::downgrade(&result.slot);
-        if let Some(effect) = draft.effects.iter_mut().rfind(|effect| effect.result.ptr_eq(&slot)) {
-            let mut preferred = effect.call.clone();
-            (preferred.operation.number, preferred.body) = (number, body);
-            effect.preferred = Some(preferred);
-        }
-    }
-
-    /// Like [`Scope::prefer`], but the commit also does without these forms if a quota or disk is full.
-    #[doc(hidden)]
-    pub fn prefer_within_quota<T, O: Operation>(&self, result: &Deferred<T>, command: &O) {
-        self.prefer(result, command);
-        self.transaction.draft.lock().may_shrink = true;
-    }
-
-    /// Offers an older form of the write that returned `result`, which the commit uses if the cluster doesn't
-    /// understand the transaction yet. Both forms must have the same reply.
-    #[doc(hidden)]
-    pub fn fall_back_to<T, O: Operation>(&self, result: &Deferred<T>, command: &O) {
-        let (number, Ok(body)) = self.encode(command) else { return };
-        let mut draft = self.transaction.draft.lock();
-        let slot = Arc::downgrade(&result.slot);
-        if let Some(effect) = draft.effects.iter_mut().rfind(|effect| effect.result.ptr_eq(&slot)) {
-            effect.older = Some((number, body));
-        }
-    }
-
-    /// Moves the write that returned `result` ahead of the writes that were added before it.
-    #[doc(hidden)]
-    pub fn apply_first<T>(&self, result: &Deferred<T>) {
-        let mut draft = self.transaction.draft.lock();
-        let slot = Arc::downgrade(&result.slot);
-        if let Some(position) = draft.effects.iter().rposition(|effect| effect.result.ptr_eq(&slot)) {
-            draft.effects[..=position].rotate_right(1);
-        }
     }
 
     /// Makes the commit wait until all live clients have received the transaction's events.

@@ -195,7 +195,7 @@ async fn audit(process: Process, ids: Vec<Index>) -> Result<Vec<bool>> {
 }
 
 /// `ATOMIX_SEEDS=1000..1200` runs other seeds.
-// Rule: L35, L36
+// Rule: L35 L36
 #[test]
 fn every_order_ends_shipped_or_refunded() {
     simulate_known(&MARKS, 200, &[1], |world| {
