@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use atomix::resource::{Resource, ResourceHandle, delegation, idempotency};
 use atomix::{Atomix, ClientState};
 use tokio::sync::{Semaphore, watch};
+use tokio::time::sleep;
 
 use super::cache::Cache;
 use crate::problem::{Code, Problem, Result};
@@ -203,10 +205,23 @@ impl Client {
         E: Clone + Into<Problem>,
         O: Future<Output = std::result::Result<H, E>>,
     {
-        match open().await {
-            Err(error) if error.clone().into().lacks_handles && self.handles.shrink() => open().await,
-            opened => opened,
+        let lacks_handles = |opened: &std::result::Result<H, E>| {
+            opened.as_ref().is_err_and(|error| error.clone().into().lacks_handles)
+        };
+        let opened = open().await;
+        if !(lacks_handles(&opened) && self.handles.shrink()) {
+            return opened;
         }
+        drop(opened);
+        // The leader counts a handle until its closing is applied, which nobody is told about.
+        for pause in [10, 100, 1_000] {
+            sleep(Duration::from_millis(pause)).await;
+            let opened = open().await;
+            if !lacks_handles(&opened) {
+                return opened;
+            }
+        }
+        open().await
     }
 
     pub(crate) fn close_idle(&self) {
