@@ -85,6 +85,7 @@ export interface components {
       is_last_attempt?: boolean | null;
       is_stopping?: boolean | null;
       is_undo?: boolean | null;
+      keeps_result?: boolean | null;
       key?: string | null;
       kind: components["schemas"]["GrantKind"];
       member?: string | null;
