@@ -98,12 +98,12 @@ async fn a_new_worker_completes_tasks_before_the_upgrade_is_final() {
     assert_eq!(undoing.problem(), (501, "needs-upgrade"));
     let task = take(&worker, "a").await.ok();
     assert_eq!(http.post(&step("begin", &task), "").await.problem(), (501, "needs-upgrade"));
-    let done = json!({"op": "tasks done", "path": "/t", "token": task["token"], "result": 1});
-    assert_eq!(
-        http.post("/v1/transactions", json!({"then": [done]})).await.problem(),
-        (501, "needs-upgrade")
-    );
     report(&worker, "done", &task, json!({"result": 1})).await;
     assert_eq!(http.get(&format!("/v1/tasks/outcome/t?id={id}")).await.ok()["outcome"], "done");
+    // A transaction also completes its task without the result.
+    http.post("/v1/tasks/submit/t", 2).await.ok();
+    let task = take(&worker, "b").await.ok();
+    let done = json!({"op": "tasks done", "path": "/t", "token": task["token"], "result": 1});
+    assert_eq!(http.post("/v1/transactions", json!({"then": [done]})).await.ok()["done"], true);
     http.put("/v1/tasks/settings/t", http.get("/v1/tasks/settings/t").await.ok()).await.ok();
 }

@@ -24,6 +24,9 @@ OPERATED = {"revoke": "locks", "participants": "locks", "session": "locks"}
 # Headers that fail a request, unless they name the present state.
 CONDITIONS = ("If-Match", "If-None-Match", "Atomix-Fence")
 LONGEST_WAIT_MS = 50
+# The routes of tasks that need a running task or an undo handler.
+STEP_ASPECTS = ("begin-step", "finish-step", "progress", "skip-undo", "undo-handler", "events")
+RETENTION = {"max_age_ms": 3_600_000, "max_bytes": 1 << 20, "when_full": "reject"}
 
 counts: dict[str, collections.Counter[int]] = collections.defaultdict(collections.Counter)
 numbers = itertools.count()
@@ -33,7 +36,8 @@ sessions: list[str] = []
 
 def call(method: str, route: str, body: Any = None, **query: Any) -> Any:
     """Makes a request that must succeed, in the newest session."""
-    headers = {"Idempotency-Key": f"hook-{next(numbers)}"} if "/take/" in route else {}
+    needs_key = "/take/" in route or "/begin-step/" in route
+    headers = {"Idempotency-Key": f"hook-{next(numbers)}"} if needs_key else {}
     if sessions:
         headers["Atomix-Session"] = sessions[-1]
     reply = http.request(method, f"{URL}/v1/{route}", json=body, params=query, headers=headers, timeout=60)
@@ -92,6 +96,30 @@ def prepare_shards(aspect: str, method: str, path: str) -> dict[str, Any]:
     return {"grant": (membership if aspect == "members" else shard)["grant"]}
 
 
+def prepare_steps(aspect: str, path: str) -> dict[str, Any]:
+    """Like `prepare`, for the routes in `STEP_ASPECTS`."""
+    named = {"id": call("POST", f"tasks/submit/{path}", 1)["id"], "name": "n"}
+    open_session()
+    taken = call("POST", f"tasks/take/{path}", undo="true")
+    if aspect == "finish-step":
+        call("POST", f"tasks/begin-step/{path}", token=taken["token"], name="n")
+    if aspect == "skip-undo":
+        call("POST", f"tasks/fail/{path}", {"retry": False}, grant=taken["grant"])
+    return {**named, "token": taken["token"]}
+
+
+def prepare_journal(aspect: str, path: str) -> dict[str, Any]:
+    """Like `prepare`, for the routes of journals."""
+    if aspect == "create":
+        return {}
+    call("POST", f"journals/create/{path}", RETENTION)
+    start = call("PUT", f"journals/reader/{path}", reader="r", after="beginning")["position"]
+    end = call("POST", f"journals/append/{path}", 1)["position"]
+    if aspect in ("items", "events"):
+        return {"after": start}
+    return {"reader": "r", "after": start, "from": start, "to": end, "through": end}
+
+
 def lead(case: Any, is_plain: bool) -> None:
     """Points a request at a new resource. A plain request also loses all that could make it fail."""
     operation, path = case.operation, f"schema/{next(numbers)}"
@@ -100,6 +128,10 @@ def lead(case: Any, is_plain: bool) -> None:
         named = prepare(OPERATED.get(aspect, "maps"), "", "GET", path)
         named["id"] = open_session() if aspect == "session" else None
         path = os.environ["SET_PATH"] if aspect == "sample" else path
+    elif noun == "journals":
+        named = prepare_journal(aspect, path)
+    elif noun == "tasks" and aspect in STEP_ASPECTS:
+        named = prepare_steps(aspect, path)
     elif noun == "shards":
         named = prepare_shards(aspect, case.method.upper(), path)
     else:
@@ -111,6 +143,10 @@ def lead(case: Any, is_plain: bool) -> None:
         case.headers = {each.name: f"plain-{path}" for each in operation.headers if each.is_required}
         if noun == "shards" and case.method.upper() == "PUT":
             case.body = {"name": "plain", "layout": 1} if aspect == "members" else 1
+        if noun == "journals" and aspect in ("create", "retention"):
+            case.body = RETENTION
+        if aspect == "acquire-all":
+            case.body = {"limits": [{"path": f"/{path}", "key": "k", "limit": 1, "period_ms": 1000}]}
         if noun == "transactions":
             case.body = {"then": [{"op": "map put", "path": f"/{path}", "key": "k", "value": 1}]}
     elif next(numbers) % 3:
