@@ -21,7 +21,7 @@ second old.
 ";
 
 /// Each section's title, its introduction, and the files that define its metrics.
-const SECTIONS: [(&str, &str, &[&str]); 7] = [
+const SECTIONS: [(&str, &str, &[&str]); 8] = [
     ("Servers", "The `server` label contains the server's address.", &["server/src/meters.rs"]),
     (
         "Task queues",
@@ -34,6 +34,13 @@ Every server counts every task, so you should combine the servers' rates with `m
 start at 0 when a server restarts, and miss the tasks that it replays or skips while it catches up, so don't use
 them for accounting.",
         &["server/src/queue_series.rs"],
+    ),
+    (
+        "Journals",
+        "\
+These metrics have the labels `server` and `path`, and `reader` for a named reader. Beyond about 500 journals and
+readers, the rest share the path `others`, which has their total size and their highest lag.",
+        &["server/src/journal_meters.rs"],
     ),
     (
         "TLS",
