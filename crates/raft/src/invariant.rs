@@ -31,37 +31,45 @@ impl Raft {
         let voted_again = same_term && before.voted_for.is_some() && hard_state.voted_for != before.voted_for;
         let leads_through = (self.role() == Role::Leader).then_some(last.index);
         let shrank = same_term && leads_through.is_some() && leads_through < checked.leads_through;
-        let rules = [
-            ("the term never decreases", hard_state.term >= before.term),
-            ("one vote per term", !voted_again),
-            ("durable term <= term", durable.term <= hard_state.term),
-            ("term of the last entry <= term", last.term <= hard_state.term),
-            ("the commit index never decreases", server.commit_index >= checked.commit_index),
-            ("snapshot <= applied", server.snapshots.published_index() <= applied),
-            ("applied <= handed out", applied <= server.handed),
-            ("handed out <= committed", server.handed <= server.commit_index),
-            ("committed <= last", server.commit_index <= last.index),
-            ("durable <= last", server.durability.index() <= last.index),
-            ("a leader's log only grows", !shrank),
-            (
-                "a follower's match index never exceeds the leader's last index",
-                self.matches_within(last.index),
-            ),
-            ("one configuration change at a time", self.changes_one_at_a_time()),
-            ("only a follower repairs its log", !server.is_repairing() || self.role() == Role::Follower),
-        ];
-        if let Some((rule, _)) = rules.iter().find(|(_, holds)| !holds) {
-            panic!(
-                "server {} term {} index {}: broken invariant: {rule} (committed {}, handed out {}, applied {applied}, durable {}, last {last:?}, {hard_state:?} after {before:?})",
-                server.id,
-                hard_state.term,
-                last.index,
-                server.commit_index,
-                server.handed,
-                server.durability.index(),
-            );
-        }
+        let check = |rule: &str, holds: bool| {
+            if !holds {
+                self.broken(rule);
+            }
+        };
+        check("the term never decreases", hard_state.term >= before.term);
+        check("one vote per term", !voted_again);
+        check("durable term <= term", durable.term <= hard_state.term);
+        check("term of the last entry <= term", last.term <= hard_state.term);
+        check("the commit index never decreases", server.commit_index >= checked.commit_index);
+        check("snapshot <= applied", server.snapshots.published_index() <= applied);
+        check("applied <= handed out", applied <= server.handed);
+        check("handed out <= committed", server.handed <= server.commit_index);
+        check("committed <= last", server.commit_index <= last.index);
+        check("durable <= last", server.durability.index() <= last.index);
+        check("a leader's log only grows", !shrank);
+        check(
+            "a follower's match index never exceeds the leader's last index",
+            self.matches_within(last.index),
+        );
+        check("one configuration change at a time", self.changes_one_at_a_time());
+        check("only a follower repairs its log", !server.is_repairing() || self.role() == Role::Follower);
         self.checked = Watermarks { hard_state, commit_index: server.commit_index, leads_through };
+    }
+
+    #[cold]
+    fn broken(&self, rule: &str) -> ! {
+        let server = &self.server;
+        let (hard_state, before, last) = (server.hard_state, self.checked.hard_state, server.log.last());
+        panic!(
+            "server {} term {} index {}: broken invariant: {rule} (committed {}, handed out {}, applied {}, durable {}, last {last:?}, {hard_state:?} after {before:?})",
+            server.id,
+            hard_state.term,
+            last.index,
+            server.commit_index,
+            server.handed,
+            server.snapshots.applied.index,
+            server.durability.index(),
+        );
     }
 
     /// Whether the leader's latest configuration is a valid successor of a committed one (§4.3).

@@ -5,6 +5,10 @@ use alloc::vec::Vec;
 
 use atomix_protocol::change::Tolerance;
 use atomix_protocol::{Configuration, MemberKind, ServerId};
+use smallvec::SmallVec;
+
+/// One value for each server, which needs no allocation in a cluster of a usual size.
+pub(crate) type PerServer<T> = SmallVec<[T; 8]>;
 
 /// Whether a server's vote counts in this configuration.
 pub(crate) fn votes(configuration: &Configuration, server: ServerId) -> bool {
@@ -87,12 +91,12 @@ fn outgoing(configuration: &Configuration) -> &[ServerId] {
     configuration.outgoing_voters.as_deref().unwrap_or(&[])
 }
 
-fn majority<T: Ord>(mut values: Vec<T>) -> Option<T> {
+fn majority<T: Ord + Copy>(mut values: PerServer<T>) -> Option<T> {
     values.sort_unstable_by(|a, b| b.cmp(a));
     // The values are sorted in descending order, so a majority of them are at least as high as the one at
     // this position.
     let place = values.len() / 2;
-    values.into_iter().nth(place)
+    values.get(place).copied()
 }
 
 #[cfg(test)]

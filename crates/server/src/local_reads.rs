@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::task::{Context, Poll};
 
 use atomix_engine::Engine;
 use atomix_protocol::{EntryNumber, Index};
 use atomix_session::StateMachine;
+use atomix_transport::Gated;
 use tokio::sync::{mpsc, oneshot};
 
 /// The maximum number of reads that one event loop iteration takes from the channel.
@@ -74,7 +76,7 @@ impl<T: Send, F: FnOnce(Index, &dyn StateMachine) -> T + Send> Read for Pending<
 
 /// The local reads that the event loop has yet to run.
 pub(crate) struct LocalReads {
-    pub(crate) requests: mpsc::Receiver<Request>,
+    requests: Gated<mpsc::Receiver<Request>>,
     /// The waiting reads, ordered by the number of the entry that they need and then by arrival.
     waiting: BTreeMap<(EntryNumber, u64), Box<dyn Read>>,
     arrived: u64,
@@ -86,11 +88,21 @@ pub(crate) struct LocalReads {
 impl LocalReads {
     pub(crate) fn new() -> (Self, MachineReader) {
         let (sender, requests) = mpsc::channel(PER_ITERATION);
+        let requests = Gated::new(requests);
         let reads = LocalReads { requests, waiting: BTreeMap::new(), arrived: 0, sweep_at: SWEEP_AT_LEAST };
         (reads, MachineReader(sender))
     }
 
-    pub(crate) fn add(&mut self, (from, read): Request) {
+    /// Accepts the next read, if one has arrived.
+    pub(crate) fn poll_request(&mut self, context: &Context<'_>) -> Poll<()> {
+        let Poll::Ready(Some(request)) = self.requests.poll(context, mpsc::Receiver::poll_recv) else {
+            return Poll::Pending;
+        };
+        self.add(request);
+        Poll::Ready(())
+    }
+
+    fn add(&mut self, (from, read): Request) {
         if self.waiting.len() >= self.sweep_at {
             self.waiting.retain(|_, read| !read.is_abandoned());
             self.sweep_at = SWEEP_AT_LEAST.max(2 * self.waiting.len());
@@ -103,7 +115,7 @@ impl LocalReads {
     /// drops all waiting reads instead.
     pub(crate) fn serve(&mut self, engine: &Engine) {
         for _ in 0..PER_ITERATION {
-            let Ok(request) = self.requests.try_recv() else { break };
+            let Some(Ok(request)) = self.requests.if_woken().map(mpsc::Receiver::try_recv) else { break };
             self.add(request);
         }
         if self.waiting.is_empty() || engine.is_lent() {

@@ -95,7 +95,7 @@ impl Driver {
     /// Pending changes to the limits still matter, so they go to the old engine, from which the new one
     /// inherits its limits.
     fn discard_results(&mut self) -> Result<(), ServerError> {
-        while let Ok(done) = self.done.try_recv() {
+        while let Ok(done) = self.done.get_mut().try_recv() {
             if let Input::Limits(limits) = done? {
                 limit_incomplete(&mut self.links, &limits);
                 self.engine.step(self.host.now(), Input::Limits(limits));

@@ -70,6 +70,7 @@ pub(crate) struct Log {
     deferred: Option<EntryId>,
     pub(crate) mark: MarkFile,
     scratch: Vec<u8>,
+    name: names::SegmentName,
 }
 
 impl Log {
@@ -113,6 +114,7 @@ impl Log {
             deferred: None,
             mark: MarkFile::resume(survey.listing.mark),
             scratch: Vec::new(),
+            name: names::SegmentName::default(),
         };
         for (number, length) in dead {
             // The next segment may reuse this segment's number. If it also reused the file, the remains of
@@ -311,7 +313,7 @@ impl Log {
         let front_bytes = front.as_ref().map_or(&[][..], |header| &header[..]);
         let scratch = std::mem::take(&mut self.scratch);
         let encoded = EncodedBatch::new(place, tail.chain, front_bytes, batch, last, scratch);
-        let name = names::segment(tail.segment);
+        let name = self.name.of(tail.segment);
         let at = tail.offset - front_bytes.len() as u64;
         let written = disk.write_at(&name, at, &encoded.parts());
         match written.map(|()| disk.sync(&name)) {

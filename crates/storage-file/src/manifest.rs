@@ -27,7 +27,8 @@ pub(crate) struct Manifest {
     /// `None` only before the first write.
     pub(crate) identity: Option<Identity>,
     pub(crate) hard_state: HardState,
-    pub(crate) configuration: Option<Configuration>,
+    /// Shared, because each write copies the manifest and compares it with the stored one.
+    pub(crate) configuration: Option<Arc<Configuration>>,
     pub(crate) repair_until: Option<Index>,
     /// The number of the log's newest segment, or zero if there is no log. It is recorded only after the
     /// segment is durable, so if that segment is missing, it was lost.
@@ -51,7 +52,7 @@ impl Manifest {
         Manifest {
             identity: batch.identity.or(self.identity),
             hard_state: batch.hard_state.unwrap_or(self.hard_state),
-            configuration: batch.configuration.clone().or_else(|| self.configuration.clone()),
+            configuration: batch.configuration.clone().map(Arc::new).or_else(|| self.configuration.clone()),
             repair_until: batch.abstention.unwrap_or(self.repair_until),
             ..*self
         }

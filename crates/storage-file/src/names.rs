@@ -1,6 +1,7 @@
 //! The names of the files in a data directory.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use atomix_protocol::{EntryId, Index, Term};
 use atomix_storage::StorageError;
@@ -37,6 +38,17 @@ pub(crate) const VERSION_MARK: &str = "keep-this-file-and-start-atomix-0.1.3-or-
 /// Returns the name of a log segment.
 pub(crate) fn segment(id: u64) -> String {
     format!("log-{id:016x}.seg")
+}
+
+/// Remembers the name of one segment, because formatting it would be a sixth of the work of a small write.
+#[derive(Default)]
+pub(crate) struct SegmentName(Option<(u64, Arc<str>)>);
+
+impl SegmentName {
+    pub(crate) fn of(&mut self, id: u64) -> Arc<str> {
+        self.0.take_if(|(known, _)| *known != id);
+        self.0.get_or_insert_with(|| (id, segment(id).into())).1.clone()
+    }
 }
 
 pub(crate) fn is_segment(name: &str) -> bool {

@@ -61,6 +61,7 @@ impl Storage for ReadOnlyStorage {
         let damage = survey.corruption();
         let snapshot = survey.snapshots.newest.clone();
         self.survey = Some(survey);
+        let configuration = configuration.as_deref().cloned();
         Ok(Recovered { identity, hard_state, configuration, abstention, snapshot, damage })
     }
 

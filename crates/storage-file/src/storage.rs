@@ -142,6 +142,7 @@ impl FileStorage {
         }
         let Manifest { identity, hard_state, configuration, repair_until, .. } =
             open.manifests.current().clone();
+        let configuration = configuration.as_deref().cloned();
         let snapshot = open.snapshots.newest.clone();
         self.open = Some(open);
         Ok(Recovered { identity, hard_state, configuration, abstention: repair_until, snapshot, damage })

@@ -21,6 +21,16 @@ pub(crate) struct TcpSender {
 }
 
 impl TcpSender {
+    /// Copies small frames into one buffer.
+    fn gather(frames: &mut Vec<Bytes>) -> Vec<u8> {
+        let mut gathered = Vec::with_capacity(frames.iter().map(|frame| HEADER_BYTES + frame.len()).sum());
+        for frame in frames.drain(..) {
+            gathered.extend_from_slice(&header(&frame));
+            gathered.extend_from_slice(&frame);
+        }
+        gathered
+    }
+
     fn lay_out(frames: &mut Vec<Bytes>) -> Pieces {
         // Allocate the buffer for headers and small payloads per write, so that an idle connection doesn't
         // hold one.
@@ -51,8 +61,12 @@ impl FrameSender for TcpSender {
                 "the frame length of {length} bytes exceeds the limit of {limit}"
             )));
         }
-        let mut pieces = Self::lay_out(frames);
-        self.socket.write_all_buf(&mut pieces).await.map_err(|error| TransportError::Lost(error.to_string()))
+        let written = if frames.iter().all(|frame| frame.len() <= GATHER_BYTES) {
+            self.socket.write_all(&Self::gather(frames)).await
+        } else {
+            self.socket.write_all_buf(&mut Self::lay_out(frames)).await
+        };
+        written.map_err(|error| TransportError::Lost(error.to_string()))
     }
 }
 

@@ -6,11 +6,12 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-use crate::{BacklogEntry, Connection, TransportError};
+use crate::{BacklogEntry, Connection, Gated, TransportError};
 
 /// The maximum number of messages from a link's tasks that can wait for the event loop, unless the link is
 /// preferred. The tasks wait while the inbox is full.
@@ -43,7 +44,7 @@ pub(crate) enum Notice {
 /// The pending work for the event loop. There is one queue for preferred links and one for all others.
 pub(crate) struct Queue {
     pub(crate) notifier: mpsc::UnboundedSender<Notice>,
-    pub(crate) notices: mpsc::UnboundedReceiver<Notice>,
+    pub(crate) notices: Gated<mpsc::UnboundedReceiver<Notice>>,
     /// The links that were lost, but that haven't been reported as `LinkEvent::Closed` yet.
     pub(crate) lost: VecDeque<(u64, TransportError)>,
 }
@@ -51,7 +52,19 @@ pub(crate) struct Queue {
 impl Queue {
     pub(crate) fn new() -> Self {
         let (notifier, notices) = mpsc::unbounded_channel();
-        Queue { notifier, notices, lost: VecDeque::new() }
+        Queue { notifier, notices: Gated::new(notices), lost: VecDeque::new() }
+    }
+
+    pub(crate) fn try_next(&mut self) -> Option<Notice> {
+        self.notices.if_woken()?.try_recv().ok()
+    }
+
+    /// Like `try_next`, but wakes the task for the next notice if there is none now.
+    pub(crate) fn poll_next(&mut self, context: &Context<'_>) -> Option<Notice> {
+        match self.notices.poll(context, mpsc::UnboundedReceiver::poll_recv) {
+            Poll::Ready(notice) => notice,
+            Poll::Pending => None,
+        }
     }
 }
 

@@ -22,6 +22,7 @@ mod backlog;
 mod busy;
 mod delegated;
 mod error;
+mod gated;
 mod inbox;
 mod link;
 mod links;
@@ -35,6 +36,8 @@ pub use backlog::{AcceptBacklog, BacklogEntry};
 pub use busy::report_busy;
 pub use delegated::DelegatedWrites;
 pub use error::TransportError;
+#[doc(hidden)]
+pub use gated::Gated;
 pub use links::{LinkEvent, LinkLimits, Links};
 pub use memory::MemoryNetwork;
 pub use transport::{Connection, FrameReceiver, FrameSender, Listener, Transport};

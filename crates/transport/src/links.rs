@@ -356,6 +356,9 @@ impl Links {
 
     /// Writes all queued frames, with one flush per connection. Preferred connections are written first.
     pub fn flush(&mut self) {
+        if self.unflushed.is_empty() {
+            return;
+        }
         let mut unflushed = mem::take(&mut self.unflushed);
         unflushed.retain(|link| {
             let is_preferred = self.links.get(link).is_some_and(|entry| entry.preferred);
@@ -371,6 +374,10 @@ impl Links {
         self.flush_elsewhere(others);
         for link in own {
             self.flush_one(*link);
+        }
+        if self.unflushed.is_empty() {
+            unflushed.clear();
+            self.unflushed = unflushed;
         }
     }
 
@@ -413,11 +420,7 @@ impl Links {
     pub async fn next(&mut self) -> LinkEvent {
         poll_fn(|context| {
             for preferred in [true, false] {
-                let event = self.next_of(preferred, |queue| match queue.notices.poll_recv(context) {
-                    Poll::Ready(notice) => notice,
-                    Poll::Pending => None,
-                });
-                if let Some(event) = event {
+                if let Some(event) = self.next_of(preferred, |queue| queue.poll_next(context)) {
                     return Poll::Ready(event);
                 }
             }
@@ -431,13 +434,13 @@ impl Links {
     /// Returns the next event without waiting, or `None` if no event is ready. Events from preferred
     /// connections are returned first.
     pub fn try_next(&mut self) -> Option<LinkEvent> {
-        self.try_next_preferred().or_else(|| self.next_of(false, |queue| queue.notices.try_recv().ok()))
+        self.try_next_preferred().or_else(|| self.next_of(false, Queue::try_next))
     }
 
     /// Returns the next event from a preferred connection without waiting, or `None` if no such event is
     /// ready.
     pub fn try_next_preferred(&mut self) -> Option<LinkEvent> {
-        self.next_of(true, |queue| queue.notices.try_recv().ok())
+        self.next_of(true, Queue::try_next)
     }
 
     fn next_of(

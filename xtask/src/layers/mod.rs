@@ -67,7 +67,7 @@ const TABLE: &[(&str, Ours, Outside)] = &[
     ("protocol", Only(""), Small("bytes postcard serde thiserror")),
     ("macros", Only(""), Small("proc-macro-crate proc-macro2 quote syn")),
     ("transport", Only(""), Full("async-trait bytes thiserror tokio")),
-    ("raft", Only("protocol"), Small("bytes rand thiserror")),
+    ("raft", Only("protocol"), Small("bytes rand smallvec thiserror")),
     ("session", Only("protocol"), Small(SESSION)),
     ("storage", Only("protocol"), Small("bytes crc32c parking_lot thiserror")),
     ("transport-tcp", Only("transport"), Full(DRIVER)),

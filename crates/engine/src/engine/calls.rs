@@ -83,7 +83,9 @@ impl Engine {
         while !self.node.stopped && self.calls.slice < SLICE {
             self.reads
                 .take_ready(|link| self.calls.scheduler.enter(&mut self.node.links, Source::Link(link)));
-            let work = match self.calls.scheduler.next(&mut self.node.links)? {
+            let source = self.calls.scheduler.next(&mut self.node.links)?;
+            self.node.end_quiet();
+            let work = match source {
                 Source::Log => self.next_entry(state),
                 Source::Link(link) => self.next_query(state, link, clock),
             };

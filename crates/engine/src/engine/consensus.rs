@@ -14,16 +14,11 @@ use crate::reports::elections;
 impl Engine {
     /// Lets Raft and the engine's parts react to each other until Raft has no more outputs.
     pub(super) fn settle(&mut self) {
+        self.is_unsettled = false;
         while !self.node.stopped {
-            // If Raft rejects the record, the next iteration or proposal tries again.
-            _ = waiting_period::begin_if_owed(&mut self.node);
-            self.follow_rules();
-            self.answer_parked();
-            self.members.decide_requests(&mut self.node);
-            if let Some(leader) = &mut self.leader {
-                leader.lead(&mut self.node);
+            if !self.node.is_quiet() {
+                self.make_requests();
             }
-            self.reads.begin_rounds(&mut self.node, self.leader.as_mut());
             elections::announce_resignation(&mut self.node);
             let Some(raft) = &mut self.node.raft else { return };
             if let Some(index) = raft.unreadable_from() {
@@ -35,14 +30,7 @@ impl Engine {
             }
             let outputs = raft.drain(self.node.now);
             if outputs.is_empty() {
-                // A follower can learn that entries are committed before it has written them to its own disk.
-                // Let those writes finish before stopping, so that the entries are preserved when the storage
-                // is sealed.
-                let is_written = raft.durable_index() >= raft.commit_index() || self.node.disk.full;
-                if is_written && let Some(reason) = self.contradiction() {
-                    return self.node.stop(reason);
-                }
-                return self.follow_members();
+                return self.on_settled();
             }
             for output in outputs {
                 self.carry_out(output);
@@ -50,8 +38,37 @@ impl Engine {
                     return;
                 }
             }
+            if self.node.is_quiet() {
+                return self.on_settled();
+            }
             self.follow_state();
         }
+    }
+
+    /// Lets the engine's parts pass their proposals, membership changes and reads to Raft.
+    fn make_requests(&mut self) {
+        // If Raft rejects the record, the next iteration or proposal tries again.
+        _ = waiting_period::begin_if_owed(&mut self.node);
+        self.follow_rules();
+        self.answer_parked();
+        self.members.decide_requests(&mut self.node);
+        if let Some(leader) = &mut self.leader {
+            leader.lead(&mut self.node);
+        }
+        self.reads.begin_rounds(&mut self.node, self.leader.as_mut());
+    }
+
+    fn on_settled(&mut self) {
+        // A follower can learn that entries are committed before it has written them to its own disk. Let
+        // those writes finish before stopping, so that the entries are preserved when the storage is sealed.
+        let is_written =
+            self.node.raft.as_ref().is_some_and(|raft| raft.durable_index() >= raft.commit_index());
+        if (is_written || self.node.disk.full)
+            && let Some(reason) = self.contradiction()
+        {
+            return self.node.stop(reason);
+        }
+        self.follow_members();
     }
 
     /// Returns the reason to stop if a leader is missing entries that this server knows to be committed (R9).
@@ -81,6 +98,9 @@ impl Engine {
     fn carry_out(&mut self, output: atomix_raft::Output) {
         use atomix_raft::Output as Asked;
         let node = &mut self.node;
+        if !matches!(output, Asked::Send { .. } | Asked::Write { .. } | Asked::Committed { .. }) {
+            node.end_quiet();
+        }
         match output {
             Asked::Send { to, message } => node.send_to(to, message),
             Asked::Write { token, batch } => {
@@ -193,6 +213,7 @@ impl Engine {
             self.disconnect_all();
         }
         if self.members.take_new_configuration(&self.node) {
+            self.node.end_quiet();
             for id in self.node.links.ids() {
                 identity::check_link(&mut self.node, id);
                 self.follow_up();

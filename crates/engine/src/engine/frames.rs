@@ -35,6 +35,9 @@ impl Engine {
         let lacks_rules = node.lacks_rules();
         let Some(link) = node.links.link_mut(id) else { return };
         link.unanswered = 0;
+        if !matches!(link.stage, LinkStage::Peer(_)) {
+            node.quiet_until = None;
+        }
         match link.stage {
             LinkStage::Surveying => survey::on_answer(node, id, bytes),
             LinkStage::CheckingFormerAddress => former_address::on_answer(node, &mut self.forming, id, bytes),
@@ -51,6 +54,11 @@ impl Engine {
 
     fn on_decoded_frame(&mut self, id: LinkId, frame: Frame, bytes: &Bytes) {
         let node = &mut self.node;
+        match &frame {
+            Frame::Peer(PeerMessage::AppendEntries(append)) if !append.entries.is_empty() => {}
+            Frame::Peer(PeerMessage::AppendEntriesReply(_)) => {}
+            _ => node.end_quiet(),
+        }
         if node.links.peer(id).is_some() && identity::shows_anothers_id(node, id) {
             return identity::refuse_id(node, id);
         }

@@ -9,6 +9,7 @@ mod frames;
 mod inspect;
 mod iteration;
 mod postponing;
+mod quiet;
 mod requests;
 mod runs;
 
@@ -62,6 +63,8 @@ pub struct Engine {
     digests: OwnDigests,
     checksums: Checksums,
     outage: Outage,
+    /// Whether an input has arrived since Raft's outputs were last collected.
+    is_unsettled: bool,
     /// The driver's counters, which clients receive together with the engine's own.
     driver_counters: Vec<(String, u64)>,
 }
@@ -107,6 +110,7 @@ impl Engine {
             digests,
             checksums: Checksums::default(),
             outage: Outage::default(),
+            is_unsettled: false,
             driver_counters: Vec::new(),
         })
     }
@@ -147,6 +151,10 @@ impl Engine {
             }
             return;
         }
+        if !matches!(input, Input::Frames(..) | Input::Written(_)) {
+            self.node.end_quiet();
+        }
+        self.is_unsettled = true;
         self.dispatch(input);
         self.follow_up();
     }
@@ -155,6 +163,7 @@ impl Engine {
     fn advance(&mut self, now: LocalTime) -> bool {
         if !self.node.stopped {
             self.node.now = self.node.now.max(now);
+            self.node.quiet_until.take_if(|until| *until <= now);
             self.postponed.has_iterated |= self.node.is_lent();
             self.report_applied();
         }
@@ -238,14 +247,20 @@ impl Engine {
     pub fn drain(&mut self, now: LocalTime) -> Vec<Output> {
         if self.advance(now) {
             self.calls.slice = core::time::Duration::ZERO;
-            self.on_time();
-            self.settle();
+            if self.node.is_quiet() && self.is_unsettled {
+                self.settle();
+            }
+            if !self.node.is_quiet() {
+                self.on_time();
+                self.settle();
+            }
             waiting_period::observe(&mut self.node);
             self.node.lag.observe(self.node.now, self.node.raft.as_ref());
             crate::autopilot::arrival::observe(&mut self.node);
             crate::autopilot::interim::observe(&mut self.node);
             self.outage.observe(&mut self.node, &self.forming);
             self.leader.iter_mut().for_each(Leader::end_iteration);
+            self.plan_housekeeping();
         }
         self.node.take_outputs()
     }
@@ -257,8 +272,18 @@ impl Engine {
         if node.stopped {
             return None;
         }
-        let deadlines = [
+        earliest([
             node.raft.as_ref().and_then(atomix_raft::Raft::next_deadline),
+            disk_watch::next_deadline(node),
+            node.has_state().and_then(|state| self.measuring.next_deadline(node, state)),
+            node.quiet_until.or_else(|| self.housekeeping_deadline()),
+        ])
+    }
+
+    /// Returns the next deadline among those that replication can't bring forward.
+    fn housekeeping_deadline(&self) -> Option<LocalTime> {
+        let node = &self.node;
+        earliest([
             node.links.next_deadline(),
             node.peers.next_dial(),
             node.survey.next_round,
@@ -267,28 +292,24 @@ impl Engine {
             self.autopilot.next_deadline(),
             self.reads.next_deadline(),
             self.leader.as_ref().and_then(Leader::next_extra_round),
-            disk_watch::next_deadline(node),
             match node.has_state() {
                 Some(state) => self.next_deadline_of_state(state),
                 None => Some(node.call_watch.next_look()),
             },
-        ];
-        deadlines.into_iter().flatten().min()
+        ])
     }
 
     /// Returns the time when [`Engine::on_time_with_state`] or the leader next has work to do.
     fn next_deadline_of_state(&self, state: HasState) -> Option<LocalTime> {
         let node = &self.node;
-        let deadlines = [
+        earliest([
             self.leader.as_ref().and_then(|leader| leader.next_deadline(node, state)),
             self.digests.next,
             self.leader.as_ref().and(self.checksums.own.as_ref()).map(|_| node.now),
             self.snapshots.next_deadline(node),
-            self.measuring.next_deadline(node, state),
             repair::next_deadline(node),
             scrub::next_deadline(node),
-        ];
-        deadlines.into_iter().flatten().min()
+        ])
     }
 
     /// Runs the engine's timers that are due. Raft's timers are handled separately, by `Input::Tick`.
@@ -387,4 +408,8 @@ impl Engine {
         self.disconnect_all();
         self.node.update_targets();
     }
+}
+
+fn earliest<const N: usize>(deadlines: [Option<LocalTime>; N]) -> Option<LocalTime> {
+    deadlines.iter().flatten().min().copied()
 }

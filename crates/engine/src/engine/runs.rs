@@ -43,6 +43,7 @@ impl Engine {
         let Some(client) = node.links.client_mut(id) else { return false };
         let session = client.session;
         if let Some(count) = client.count(node.now, calls as u64) {
+            node.end_quiet();
             overview::report_queries(node, self.leader.as_mut(), count);
         }
         if let Err(denial) = access::authorize(node, id, action) {
@@ -76,6 +77,7 @@ impl Engine {
                     leader.command(node, &mut conditions, session, payload);
                 }
                 Ok(ClientRequest::Query(header, query)) if let Some(session) = reader => {
+                    node.end_quiet();
                     self.reads.query(node, &conditions, Read { link: id, session, header, query });
                 }
                 // The client sent this before it learned that its session was detached from the connection.

@@ -207,6 +207,7 @@ impl Leader {
     }
 
     fn on_acknowledged(&mut self, node: &mut Node, state: HasState, session: SessionId, event: EntryNumber) {
+        node.end_quiet();
         self.release(node, state, session, event);
         self.await_events(node, state, session);
         self.push_events(node, state, session, EntryNumber::ZERO);

@@ -175,6 +175,7 @@ impl Leader {
         let earliest = expiry.into_iter().chain(self.next_time_entry(node, state)).min();
         // After a rejected proposal, the leader proposes nothing until `retry_at`.
         let proposal = earliest.max(self.housekeeping.retry_at);
-        [proposal, self.comparison.due, self.announcements.next_deadline(node)].into_iter().flatten().min()
+        let (announcement, readers) = (self.announcements.next_deadline(node), self.end_of_reads(node));
+        [proposal, self.comparison.due, announcement, readers].into_iter().flatten().min()
     }
 }

@@ -64,12 +64,18 @@ impl Leader {
         node.now < *stale_since.get_or_insert(node.now) + MAX_AGE && !disk::refuses_for_full_disk(node)
     }
 
+    /// Returns when the leader stops expecting reads, unless it already has. Because of rounding, one more time
+    /// entry may turn out to be due just before then.
+    pub(super) fn end_of_reads(&self, node: &Node) -> Option<LocalTime> {
+        Some(self.housekeeping.readers.until).filter(|until| node.now < *until)
+    }
+
     /// Returns when the leader must log its next time entry so that reads see a recent cluster time.
     ///
     /// Returns `None` if the leader expects reads to have stopped by then. Also returns `None` if the disks
     /// are full, because these entries must not use the reserved space.
     pub(super) fn next_entry_for_readers(&self, node: &Node) -> Option<LocalTime> {
-        let until = Some(self.housekeeping.readers.until).filter(|until| node.now < *until)?;
+        let until = self.end_of_reads(node)?;
         let due = node.now + REFRESH_AGE.saturating_sub(age(node));
         (due < until && !disk::refuses_for_full_disk(node)).then_some(due)
     }

@@ -180,6 +180,8 @@ impl Leader {
         queue.commands.push_back(command);
         self.queueing.bytes += size;
         self.queueing.line_up(session);
+        // If the command follows a gap, no entry may be in flight that would make the leader look at it again.
+        node.end_quiet();
     }
 
     /// Logs as many queued commands as each session's limit allows.

@@ -96,6 +96,8 @@ pub(crate) struct Node {
     /// The latest time that the driver passed in. Invariant: it never decreases, even if the driver's clock
     /// does.
     pub(crate) now: LocalTime,
+    /// While this server is [quiet](Node::is_quiet), the next deadline of its housekeeping.
+    pub(crate) quiet_until: Option<LocalTime>,
     pub(crate) outputs: Vec<Output>,
     outgoing: Outgoing,
     pub(crate) stopped: bool,
@@ -137,6 +139,7 @@ impl Node {
             survey: Survey::default(),
             stats: Stats::default(),
             now,
+            quiet_until: None,
             outputs: Vec::new(),
             outgoing: Outgoing::default(),
             stopped: false,
@@ -175,10 +178,23 @@ impl Node {
     /// Queues an output for the driver. Drops the output if the server has stopped, or if it is meant for a
     /// disk that has failed.
     pub(crate) fn push(&mut self, output: Output) {
+        if !matches!(output, Output::Send(..) | Output::Write(..)) {
+            self.end_quiet();
+        }
         let is_futile = self.failed().is_some() && output.is_for_disk();
         if !self.stopped && !is_futile {
             self.outputs.push(output);
         }
+    }
+
+    /// Returns whether this server has only replicated entries since its last housekeeping (see `engine::quiet`).
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.quiet_until.is_some()
+    }
+
+    /// Makes this iteration do all housekeeping.
+    pub(crate) fn end_quiet(&mut self) {
+        self.quiet_until = None;
     }
 
     pub(crate) fn notice(&mut self, notice: Notice) {

@@ -10,6 +10,7 @@ use crate::Output;
 use crate::leader::{Leader, LeaderContext};
 use crate::lease::promise_ms;
 use crate::progress::{Mode, Progress};
+use crate::quorum::PerServer;
 
 impl Leader {
     /// Records that a follower responded to `round` in this term, and returns its progress. Returns `None` if
@@ -44,7 +45,11 @@ impl LeaderContext<'_> {
     /// sure that every follower gets a message for it.
     pub(crate) fn replicate(&mut self) {
         let begun = core::mem::take(&mut self.leader.reads.unsent);
-        let followers: Vec<ServerId> = self.leader.progress.keys().copied().collect();
+        let last = self.server.log.last().index;
+        if !begun && self.leader.progress.values().all(|progress| progress.next_index() > last) {
+            return;
+        }
+        let followers: PerServer<ServerId> = self.leader.progress.keys().copied().collect();
         for to in followers {
             let sent = self.replicate_to(to);
             // Every `AppendEntries` carries the round, so only a follower that got no entries needs a

@@ -8,21 +8,20 @@
 use std::future::poll_fn;
 use std::pin::pin;
 
-use tokio::runtime::Runtime;
 use tokio::task::yield_now;
 
-/// Like [`Runtime::block_on`], but lets the runtime poll its sockets, timers and tasks even if `wait` is
-/// ready immediately.
-pub(super) fn block_on<T>(runtime: &Runtime, wait: impl Future<Output = T>) -> T {
+/// Awaits `wait`, and lets the runtime poll its sockets, timers and tasks even if `wait` is ready immediately.
+pub(super) async fn with_pause<T>(wait: impl Future<Output = T>) -> T {
     let mut wait = pin!(wait);
     let mut has_waited = false;
-    let output = runtime.block_on(poll_fn(|context| {
+    let output = poll_fn(|context| {
         let poll = wait.as_mut().poll(context);
         has_waited |= poll.is_pending();
         poll
-    }));
+    })
+    .await;
     if !has_waited {
-        runtime.block_on(yield_now());
+        yield_now().await;
     }
     output
 }
@@ -41,7 +40,7 @@ mod tests {
         let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
         let task = runtime.spawn(async { tokio::time::sleep(Duration::from_millis(1)).await });
         for _ in 0..5 {
-            block_on(&runtime, ready(()));
+            runtime.block_on(with_pause(ready(())));
             std::thread::sleep(Duration::from_millis(3));
         }
         assert!(task.is_finished());

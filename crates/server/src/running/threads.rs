@@ -12,10 +12,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
+use atomix_engine::StateMachineCall;
 use atomix_host::Host;
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{Notify, oneshot};
@@ -72,8 +73,9 @@ impl Threads {
     pub(super) fn start(options: &ServerOptions) -> Result<Option<Self>, ServerError> {
         let host = &*options.host;
         let shared = Arc::new(Shared::default());
-        // Each message on this channel wakes the standby thread, and contains its polling interval.
-        let (wake, woken) = bounded(1);
+        // Each message on this channel wakes the standby thread, and contains its polling interval. A
+        // crossbeam channel would spin before each sleep.
+        let (wake, woken) = sync_channel(1);
         let standby = shared.clone();
         match spawn(host, "atomix-standby", move || standby.stand_by(&woken)) {
             Err(error) if error.kind() == io::ErrorKind::Unsupported => return Ok(None),
@@ -88,7 +90,7 @@ impl Threads {
         let (start, started) = oneshot::channel();
         // Send the runtime to the thread only after the thread has started. If the closure owned the runtime
         // and spawning failed, the runtime would be dropped inside this async task, which causes a panic.
-        let (give, given) = bounded::<Runtime>(1);
+        let (give, given) = sync_channel::<Runtime>(1);
         let main = move || {
             let Ok(runtime) = given.recv() else { return };
             match runtime.block_on(started) {
@@ -134,7 +136,7 @@ fn spawn(host: &dyn Host, name: &str, work: impl FnOnce() + Send + 'static) -> i
 impl Shared {
     /// The body of the main thread. Runs the event loop until it stops or panics, and then shuts the server
     /// down.
-    fn serve(&self, running: Running, wake: &Sender<Duration>, look: Duration) {
+    fn serve(&self, running: Running, wake: &SyncSender<Duration>, look: Duration) {
         let runtime = running.runtime.handle().clone();
         let _context = runtime.enter();
         let mut guard = self.running.lock();
@@ -148,12 +150,13 @@ impl Shared {
     fn iterations<'a>(
         &'a self,
         mut guard: Guard<'a>,
-        wake: &Sender<Duration>,
+        wake: &SyncSender<Duration>,
         look: Duration,
     ) -> Result<Infallible, ServerError> {
         loop {
-            running(&mut guard)?.driver.begin_iteration()?;
-            while let Some(call) = running(&mut guard)?.driver.next_call() {
+            let Running { driver, runtime, .. } = running(&mut guard)?;
+            let mut next = Some(runtime.block_on(first_call(driver))?);
+            while let Some(call) = next {
                 drop(guard);
                 self.calls.fetch_add(1, SeqCst);
                 if self.is_asleep.load(SeqCst) && self.is_asleep.swap(false, SeqCst) {
@@ -161,11 +164,11 @@ impl Shared {
                 }
                 let returned = call.run();
                 guard = self.reclaim();
-                running(&mut guard)?.driver.finish_call(returned);
+                let driver = &mut running(&mut guard)?.driver;
+                driver.finish_call(returned);
+                next = driver.next_call();
             }
-            let Running { driver, runtime, .. } = running(&mut guard)?;
-            driver.end_iteration()?;
-            fairness::block_on(runtime, driver.wait())?;
+            running(&mut guard)?.driver.end_iteration()?;
         }
     }
 
@@ -233,6 +236,19 @@ impl Shared {
         // Shut down from this thread, because the call on the main thread may never return.
         end(guard, &reason);
         false
+    }
+}
+
+/// Runs iterations until one of them has a call. That call must run outside the runtime, which the standby
+/// thread may need in the meantime.
+async fn first_call(driver: &mut Driver) -> Result<StateMachineCall, ServerError> {
+    loop {
+        fairness::with_pause(driver.wait()).await?;
+        driver.begin_iteration()?;
+        if let Some(call) = driver.next_call() {
+            return Ok(call);
+        }
+        driver.end_iteration()?;
     }
 }
 

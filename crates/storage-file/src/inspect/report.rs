@@ -234,7 +234,7 @@ impl Report {
             identity: manifest.identity,
             server: member,
             hard_state: manifest.hard_state,
-            configuration: manifest.configuration,
+            configuration: manifest.configuration.as_deref().cloned(),
             abstention: manifest.repair_until,
             abstains_until: survey.repair_until(),
             manifests: survey.copies.0.each_ref().map(copy),

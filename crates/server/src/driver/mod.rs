@@ -8,8 +8,8 @@
 //! Each iteration costs one wake-up, one flush per connection and at most one log write. Frames are sent
 //! before the write starts, so that the followers' disks work in parallel with the leader's.
 
-use std::future::ready;
-use std::mem;
+mod waiting;
+
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,11 +18,11 @@ use atomix_engine::{Engine, Input, LinkUse, Notice, Origin, Output, Returned, St
 use atomix_host::Host;
 use atomix_protocol::{LinkId, LocalTime};
 use atomix_storage::StorageError;
-use atomix_transport::{BacklogEntry, LinkEvent, Links};
+use atomix_transport::{BacklogEntry, Gated, LinkEvent, Links};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
-use tokio::task::{JoinHandle, yield_now};
-use tokio::time::{Instant, Sleep, sleep};
+use tokio::task::JoinHandle;
+use tokio::time::Sleep;
 use tracing::debug;
 
 use crate::ServerError;
@@ -78,7 +78,7 @@ pub(crate) struct Driver {
     /// After a disk failure, the task that waits for the disk's threads to exit.
     pub(crate) closing: Option<JoinHandle<()>>,
     /// Receives the results of the disk threads, as well as new seed addresses and limits.
-    pub(crate) done: UnboundedReceiver<Done>,
+    pub(crate) done: Gated<UnboundedReceiver<Done>>,
     pub(crate) report: Arc<Report>,
     pub(crate) epochs: SnapshotEpochs,
     /// When the status was last published.
@@ -96,7 +96,7 @@ pub(crate) struct Driver {
 /// The state that the event loop keeps between iterations.
 pub(crate) struct LoopState {
     /// Receives the engine input that starts a graceful shutdown.
-    stop: oneshot::Receiver<Input>,
+    stop: Gated<oneshot::Receiver<Input>>,
     /// The reason that the loop will report when the graceful shutdown is complete.
     outcome: ServerError,
     /// When the graceful shutdown started.
@@ -119,14 +119,14 @@ pub(crate) struct LoopState {
     due: LocalTime,
     /// The timer for `due`. It is created on first use, because a timer belongs to the runtime that creates
     /// it.
-    alarm: Option<Pin<Box<Sleep>>>,
+    alarm: Option<Gated<Pin<Box<Sleep>>>>,
 }
 
 impl LoopState {
     pub(crate) fn new(stop: oneshot::Receiver<Input>) -> Self {
         let (begun, due) = (LocalTime::ZERO, LocalTime::ZERO);
         LoopState {
-            stop,
+            stop: Gated::new(stop),
             outcome: ServerError::ShutDown,
             stopping: None,
             final_corruption_check: None,
@@ -139,67 +139,11 @@ impl LoopState {
             alarm: None,
         }
     }
-
-    /// Waits until the application shuts down or drops the server. Returns immediately if it already did.
-    pub(crate) async fn stop_requested(&mut self) {
-        if !self.stop.is_terminated() {
-            _ = (&mut self.stop).await;
-        }
-    }
 }
 
 /// The steps of an iteration. An `Err` from any step stops the loop, and contains the reason. A disk failure
 /// doesn't stop the loop, so that the server can still report its status.
 impl Driver {
-    /// Waits until the next iteration of the event loop should start. If the server needs to rejoin the
-    /// cluster, does that instead.
-    ///
-    /// This method is cancel safe while the state is lent to a call, because the server never rejoins then.
-    pub(crate) async fn wait(&mut self) -> Result<(), ServerError> {
-        if self.rejoining.as_ref().is_some_and(|rejoining| rejoining.is_due) && !self.engine.is_lent() {
-            return Box::pin(self.rejoin()).await;
-        }
-        let has_work = self.engine.has_work();
-        if mem::take(&mut self.loop_state.is_full) || has_work {
-            // The next iteration can start immediately, but the connections' reader tasks may share this
-            // thread and need a chance to run.
-            self.meters.full_iterations += 1;
-            yield_now().await;
-        }
-        let LoopState { stop, stopping, final_corruption_check, due, alarm, .. } = &mut self.loop_state;
-        let alarm = alarm.get_or_insert_with(|| Box::pin(sleep(Duration::ZERO)));
-        // Don't postpone a timer that is still pending. Resetting it may cost a system call, and an early
-        // iteration is harmless.
-        let due = Instant::now() + due.since(self.host.now());
-        if alarm.is_elapsed() || due < alarm.deadline() {
-            alarm.as_mut().reset(due);
-        }
-        self.loop_state.first = tokio::select! {
-            biased;
-            asked = stop, if stopping.is_none() => {
-                // If the `Server` handle was dropped, nobody is waiting for a graceful shutdown, so stop
-                // immediately.
-                let input = asked.map_err(|_| ServerError::ShutDown)?;
-                self.loop_state.stopping = Some(self.host.now());
-                self.loop_state.final_corruption_check = self.find_corruption();
-                Some(Event::ShutDown(input))
-            }
-            Some(done) = self.done.recv() => Some(Event::Done(done)),
-            _ = async { final_corruption_check.as_mut()?.await.ok() }, if final_corruption_check.is_some() => {
-                self.loop_state.final_corruption_check = None;
-                None
-            }
-            event = self.links.next() => Some(Event::Link(event)),
-            () = alarm => None,
-            Some(read) = self.local_reads.requests.recv() => {
-                self.local_reads.add(read);
-                None
-            }
-            () = ready(()), if has_work => None,
-        };
-        Ok(())
-    }
-
     /// Keeps the event loop running while a slow state machine call has borrowed the state. Returns only if
     /// the loop stops.
     ///
@@ -274,7 +218,7 @@ impl Driver {
         let mut failed = None;
         let mut disk_error = None;
         engine.take_inputs(&|| host.now(), &mut |engine| {
-            let inputs = match budget.next(&**host, engine, links, done)? {
+            let inputs = match budget.next(&**host, engine, links, done.get_mut())? {
                 Event::Done(Ok(input)) => {
                     meters.on_done(&input, &**host);
                     if let Input::Limits(limits) = &input {
