@@ -209,6 +209,8 @@ features! {
     /// HTTP callers can retry any number of writes safely, and large stored responses don't block new writes.
     NumberedWrites: "(0.3.0 numbered writes)", V0_3_0, Registry;
     /// A worker that receives a task suspected of crashing workers gets no other task for a while.
+    ///
+    /// A queue also keeps an alarm that is due but hasn't fired yet.
     Quarantine: "(0.3.0 quarantine)", V0_3_0, Registry;
     /// HTTP holders learn of a loss right away, and an aborted task blocks its group until its worker confirms.
     LossNotices: "(0.3.0 loss notices)", V0_3_0, Registry;

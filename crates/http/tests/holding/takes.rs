@@ -307,3 +307,18 @@ async fn a_repeated_result_gets_a_late_answer_and_is_unknown_without_its_session
         assert_eq!((reply.problem(), &reply.json["effect"]), ((410, "session-ended"), &json!("unknown")));
     }
 }
+
+/// This test runs in real time, so that the retry becomes due before the session gives back the lost task.
+#[tokio::test]
+async fn a_waiting_take_gets_the_retry_of_a_task_that_reached_its_time_limit() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let backoff = Duration::from_millis(1);
+    let settings = QueueSettings::default().time_limit(Duration::from_millis(50)).backoff(backoff, backoff);
+    let tasks: Tasks = atomix.task_queue("/t", settings).await.unwrap();
+    tasks.submit(&1).await.unwrap();
+    let worker = session(&http, LONG).await;
+    for key in 0..20 {
+        // On a busy machine, the attempt can be over before its response is sent.
+        assert_ne!(take(&worker, &key.to_string()).await.status, 204);
+    }
+}

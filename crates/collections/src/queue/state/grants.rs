@@ -188,6 +188,10 @@ impl Queue {
     /// request is waiting or the queue is paused.
     pub(super) fn set_alarm(&mut self, cx: &mut Context<'_>) {
         let now = cx.time();
+        // An alarm can be due while a command runs, if other timers came first. It must still deliver its task.
+        if self.extension.alarm.remaining(&(), now) == Some(Duration::ZERO) && cx.is_on(Feature::Quarantine) {
+            return;
+        }
         let opening = || self.next_for_anyone(now).and_then(|_| self.next_opening(cx));
         let is_awaited = !self.takers.is_empty() && !self.pacing.is_paused;
         let times = || [self.waiting.next_due(now), self.undos.next_due(now), opening()];
