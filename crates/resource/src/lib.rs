@@ -198,7 +198,7 @@ pub use atomix_protocol::{
 #[doc(hidden)]
 pub use atomix_protocol::{effect_methods, parse, text};
 #[doc(hidden)]
-pub use atomix_session::{FAILING, JournalGauges, QueueGauges, ReaderGauges};
+pub use atomix_session::{FAILING, HeldBack, JournalGauges, QueueGauges, ReaderGauges};
 pub use atomix_session::{
     NotDone, Participants, Participation, Renewal, Renewing, RestoreError, Session, SessionEnd, SessionState,
     Slice, StateMachine, Subscription, TimerId,

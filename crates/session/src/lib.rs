@@ -23,6 +23,8 @@ mod server;
 
 pub use client::completion::Completion;
 pub use client::core;
+#[doc(hidden)]
+pub use client::held_back::HeldBack;
 pub use client::locals::{ClosingDelay, Locals};
 #[doc(hidden)]
 pub use client::marks;

@@ -135,3 +135,26 @@ async fn a_client_ends_with_the_reason_if_its_cluster_was_made_anew() -> Test {
     assert!(opening.to_string().contains("a different cluster"), "{opening}");
     Ok(())
 }
+
+#[cfg(feature = "queues")]
+#[test]
+fn a_worker_reports_a_task_and_requests_the_next_one_with_one_sync() -> Test {
+    const TASKS: u64 = 300;
+    let (servers, program) = (runtime(1), runtime(4));
+    let cluster = servers.block_on(Cluster::dev(1).into_future())?;
+    let address = cluster.addresses().remove(0);
+    program.block_on(async {
+        let atomix = Atomix::connect([address.clone()]).await?;
+        let tasks = atomix.task_queue::<u64>("/tasks", atomix::QueueSettings::default()).await?;
+        tasks.submit_all(0..TASKS).await?;
+        let before = atomix::cluster_status(address.clone()).await?.counters.syncs;
+        let (handled, mut last) = tokio::sync::watch::channel(0);
+        let handler = move |task, _| async move { Ok(handled.send(task)?) };
+        let stop = async { last.wait_for(|task| task + 1 == TASKS).await.is_ok() };
+        tasks.worker().run_spawned_until(stop, handler).await?;
+        let syncs = atomix::cluster_status(address).await?.counters.syncs - before;
+        // A keep-alive can split a packet, and starting and stopping take a few writes.
+        assert!((TASKS..TASKS + TASKS / 10).contains(&syncs), "{syncs} syncs");
+        Ok(())
+    })
+}

@@ -7,6 +7,7 @@
 mod ascending;
 pub(crate) mod completion;
 pub mod core;
+pub(crate) mod held_back;
 pub(crate) mod locals;
 pub mod marks;
 pub(crate) mod outcome;

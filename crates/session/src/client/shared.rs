@@ -21,6 +21,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use crate::client::ascending::Ascending;
 use crate::client::completion::Completion;
 use crate::client::core::{Core, Input, Output};
+use crate::client::held_back::HeldBack;
 use crate::client::marks;
 use crate::client::outcome::{NotDone, Outcome, SessionError};
 use crate::client::session::{EventSink, Session, SessionEnd, SessionState, Subscription};
@@ -350,7 +351,7 @@ impl SharedCore {
     /// Starts a command or query. Runs `begin` under the lock to pass the call to the core, and then wakes
     /// the driver.
     fn request(
-        &self,
+        self: &Arc<Self>,
         begin: impl FnOnce(&mut Inner, LocalTime, Completer) -> Result<(), NotDone>,
     ) -> Completion {
         let now = self.clock.now();
@@ -367,7 +368,7 @@ impl SharedCore {
         if let Err(reason) = begun {
             return Completion::ready(Err(SessionError::NotDone(reason)));
         }
-        self.wake.notify_one();
+        HeldBack::wake_or_hold(self);
         completion
     }
 

@@ -6,7 +6,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use atomix::queue::Attempt;
-use atomix::{Atomix, QueueSettings};
+use atomix::{Atomix, QueueSettings, cluster_status};
 use harness::task::{Context as _, Result};
 use serde::Deserialize;
 use tempfile::TempDir;
@@ -140,8 +140,9 @@ async fn bullmq_round(package: &Path, options: &Options) -> Result<Measured> {
 
 async fn atomix_round(system: &System, data: &Path) -> Result<Measured> {
     let mut cluster = Cluster::start(system, 3, data)?;
-    ready::<client::atomix::Atomix>(&mut cluster).await?;
+    let leader = ready::<client::atomix::Atomix>(&mut cluster).await?;
     let sessions = Sessions {
+        leader: cluster.addresses().swap_remove(leader),
         producer: Atomix::connect(cluster.addresses()).await?,
         worker: Atomix::connect(cluster.addresses()).await?,
     };
@@ -158,6 +159,7 @@ async fn atomix_round(system: &System, data: &Path) -> Result<Measured> {
 
 /// As in BullMQ, the producer and the worker have separate connections.
 struct Sessions {
+    leader: String,
     producer: Atomix,
     worker: Atomix,
 }
@@ -183,11 +185,16 @@ impl Sessions {
             });
             Ok(())
         };
+        let syncs =
+            async || Ok::<_, atomix::Error>(cluster_status(self.leader.as_str()).await?.counters.syncs);
+        let before = syncs().await?;
         let begin = Instant::now();
         // The worker returns after the servers have confirmed its last completion.
         let stop = async { count.changed().await.is_ok() };
         worker.concurrency(handlers).run_spawned_until(stop, handler).await?;
         let seconds = begin.elapsed().as_secs_f64();
+        let per_task = (syncs().await? - before) as f64 / tasks as f64;
+        eprintln!("handlers: {handlers}, the leader's syncs per task: {per_task:.3}");
         let counts = queue.counts().await?;
         ensure!(counts == Default::default(), "of {} tasks, some are left: {counts:?}", integer(tasks));
         Ok(tasks as f64 / seconds)

@@ -13,7 +13,7 @@ use atomix_resource::encoding::decode_value;
 use atomix_resource::generated::Outline;
 use atomix_resource::grant::{Denied, Hold, Loss, Requests, Wait};
 use atomix_resource::shortage::Exhausted;
-use atomix_resource::{Backoff, Call, LocalTime, ResourceError};
+use atomix_resource::{Backoff, Call, HeldBack, LocalTime, ResourceError};
 use futures_util::future::{BoxFuture, Either, select};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -173,12 +173,12 @@ pub(super) async fn run_handler<F: Future>(hold: &Hold, handler: F) -> Option<F:
 }
 
 impl TaskClaim {
-    /// Runs a handler while this client owns the task, and immediately reports the result. Returns `None` if
-    /// the handler was dropped because the task was lost.
+    /// Runs a handler while this client owns the task, and submits the report of its result. Returns `None`
+    /// if the handler was dropped because the task was lost.
     pub(super) async fn run(
         mut self,
         handler: impl Future<Output = Result<Option<EncodedResult>, Failure>> + Unpin,
-    ) -> Option<Report> {
+    ) -> Option<(Report, HeldBack)> {
         let handler = handler.instrument(self.measurement.span.clone());
         let handler = self.attempt.0.rejections.clone().watch(handler);
         let handling = async {
@@ -204,12 +204,12 @@ impl TaskClaim {
         if result.is_none() {
             self.hold.note_canceled();
         }
-        Some(match result {
+        Some(HeldBack::collect(|| match result {
             Some(result) => self.report(result),
             None if self.is_single_attempt() => self
                 .report(Err(Failure::new("the task's only attempt was canceled because the worker stopped"))),
             None => self.give_back(),
-        })
+        }))
     }
 
     /// Gives up a lost task. If the task was aborted, this lets its group continue, so it must not happen

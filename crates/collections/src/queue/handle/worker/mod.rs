@@ -4,6 +4,7 @@ mod attempt;
 mod calling;
 mod claim;
 mod failure;
+mod handlers;
 mod lost;
 mod measuring;
 pub(super) mod rejections;
@@ -21,10 +22,10 @@ use std::fmt;
 use std::future::{pending, poll_fn};
 use std::panic::Location;
 use std::pin::{Pin, pin};
-use std::task::{Context, Poll};
+use std::task::Poll;
 use std::time::Duration;
 
-use atomix_resource::ResourceError;
+use atomix_resource::{HeldBack, ResourceError};
 use futures_util::future::{BoxFuture, OptionFuture, join, select};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde::Serialize;
@@ -37,6 +38,7 @@ use self::calling::{call_mut, call_shared};
 pub(super) use self::claim::persist;
 use self::claim::{Claimant, Report, TaskClaim};
 pub use self::failure::{Failure, IntoFailure};
+use self::handlers::Handlers;
 pub(super) use self::lost::LostAttempts;
 pub(super) use self::requesting::Upgrade;
 pub(super) use self::shortage::Shortage;
@@ -65,9 +67,13 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
     let claimant = Claimant { location, phase: None, undoes: false };
     let mut report = None;
     loop {
-        // Send the previous task's result and the request for the next task in one round trip. We can ignore
-        // an error from the former, because any fatal error also makes the request fail.
-        let claimed = join(OptionFuture::from(report.take()), tasks.next_claim(&claimant)).await.1?;
+        // Send the previous task's result and the request for the next task in one packet. We can ignore an
+        // error from the former, because any fatal error also makes the request fail.
+        let reporting = report.take().map(|(report, held): (Report, HeldBack)| async {
+            drop(held);
+            report.await
+        });
+        let claimed = join(tasks.next_claim(&claimant), OptionFuture::from(reporting)).await.0?;
         let attempt = claimed.attempt.clone();
         let handling = async {
             let task = tasks.decode(&attempt)?;
@@ -117,6 +123,8 @@ pub struct Worker<T, R = ()> {
     concurrency: usize,
     grace: Option<Duration>,
     undo: Option<UndoHandler<T>>,
+    /// Whether each handler runs in its own tokio task.
+    spawns: bool,
     /// Encodes the handler's result. This is `None` unless the application called [`Worker::returning`].
     encode: Option<fn(&R) -> EncodedResult>,
 }
@@ -181,13 +189,13 @@ impl<T: Serialize + DeserializeOwned, R> Worker<T, R> {
 
 impl<T: Serialize + DeserializeOwned> Worker<T> {
     pub(super) fn new(tasks: DistributedTaskQueue<T>, location: &'static Location<'static>) -> Self {
-        Worker { tasks, location, concurrency: 1, grace: None, undo: None, encode: None }
+        Worker { tasks, location, concurrency: 1, grace: None, undo: None, spawns: false, encode: None }
     }
 }
 
 impl<T: Serialize + DeserializeOwned, R> Worker<T, R> {
     /// Claims tasks and calls `start` for each one until `stop` resolves, and then shuts the worker down.
-    async fn drive<H: Future<Output = Option<Report>>>(
+    async fn drive<H: Future<Output = Option<(Report, HeldBack)>>>(
         &self,
         mut stop: Pin<&mut impl Future>,
         start: impl Fn(TaskClaim) -> H,
@@ -197,7 +205,8 @@ impl<T: Serialize + DeserializeOwned, R> Worker<T, R> {
             Claimant { location: self.location, phase: Some(receiver), undoes: self.undo.is_some() };
         let mut window = Window { size: 1, max: self.concurrency };
         let mut claims = FuturesUnordered::new();
-        let mut running = Handlers::new();
+        // A handler that blocks this future must not delay the reports of the others.
+        let mut running = Handlers::new(self.spawns || self.concurrency == 1);
         let mut quarantine = None::<BoxFuture<'_, ()>>;
         let end = poll_fn(|cx| {
             if stop.as_mut().poll(cx).is_ready() {
@@ -209,7 +218,8 @@ impl<T: Serialize + DeserializeOwned, R> Worker<T, R> {
             while claims.len() < window.size && claims.len() + running.handlers.len() < max {
                 claims.push(self.tasks.next_claim(&claimant));
             }
-            while let Poll::Ready(Some(claimed)) = claims.poll_next_unpin(cx) {
+            let mut has_started = false;
+            while let Poll::Ready(Some(claimed)) = running.with_reports(|| claims.poll_next_unpin(cx)) {
                 let claimed: TaskClaim = claimed?;
                 window.follow(claimed.attempt.0.ticket.has_more);
                 // The queue would answer our open requests when its own quarantine ends, even if this process
@@ -221,8 +231,14 @@ impl<T: Serialize + DeserializeOwned, R> Worker<T, R> {
                 }
                 running.handlers.push(start(claimed));
                 running.poll(cx);
-                // Ask to be polled again, so that we check `stop` and request more tasks.
+                has_started = true;
+            }
+            if has_started {
+                // Ask to be polled again, so that we check `stop` and request more tasks. If a handler has
+                // already finished, its report waits for those requests.
                 cx.waker().wake_by_ref();
+            } else {
+                running.send();
             }
             Poll::Pending
         })
@@ -234,7 +250,7 @@ impl<T: Serialize + DeserializeOwned, R> Worker<T, R> {
 
     /// Shuts the worker down. Waits for the running handlers until the grace period ends, and then for the
     /// cluster to confirm their results.
-    async fn wind_down<H: Future<Output = Option<Report>>>(
+    async fn wind_down<H: Future<Output = Option<(Report, HeldBack)>>>(
         &self,
         mut running: Handlers<H>,
         phase: &watch::Sender<Phase>,
@@ -295,7 +311,7 @@ async fn handle<T: DeserializeOwned, R, H: AsyncFn(T, Attempt) -> Result<R, Fail
     worker: &Worker<T, R>,
     handler: &H,
     claimed: TaskClaim,
-) -> Option<Report> {
+) -> Option<(Report, HeldBack)> {
     let attempt = claimed.attempt.clone();
     let handling = async move {
         if let Some(undo) = worker.undo.as_ref().filter(|_| attempt.is_undo()) {
@@ -307,45 +323,6 @@ async fn handle<T: DeserializeOwned, R, H: AsyncFn(T, Attempt) -> Result<R, Fail
         Ok(worker.encode.map(|encode| encode(&result)))
     };
     claimed.run(Box::pin(handling)).await
-}
-
-/// A worker's running handlers, and the pending reports of those that finished.
-///
-/// Reports don't count toward the concurrency limit, so a report and the next request can share one round
-/// trip.
-struct Handlers<H> {
-    handlers: FuturesUnordered<H>,
-    reports: FuturesUnordered<Report>,
-    /// The most recent error from reporting a task's result. It is only used during shutdown. Until then, the
-    /// worker detects fatal errors when its next request for a task fails.
-    failed_report: Option<QueueError>,
-}
-
-impl<H: Future<Output = Option<Report>>> Handlers<H> {
-    fn new() -> Self {
-        Handlers { handlers: FuturesUnordered::new(), reports: FuturesUnordered::new(), failed_report: None }
-    }
-
-    fn poll(&mut self, cx: &mut Context<'_>) {
-        while let Poll::Ready(Some(report)) = self.handlers.poll_next_unpin(cx) {
-            self.reports.extend(report);
-        }
-        while let Poll::Ready(Some(reported)) = self.reports.poll_next_unpin(cx) {
-            self.failed_report = reported.err().or(self.failed_report.take());
-        }
-    }
-
-    /// Returns `Ready` once all handlers have finished.
-    fn poll_handlers(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.poll(cx);
-        if self.handlers.is_empty() { Poll::Ready(()) } else { Poll::Pending }
-    }
-
-    /// Returns `Ready` once all handlers have finished and no reports are pending.
-    fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.poll(cx);
-        if self.handlers.is_empty() && self.reports.is_empty() { Poll::Ready(()) } else { Poll::Pending }
-    }
 }
 
 /// The number of requests that a worker keeps open. An idle worker keeps only one, so that tasks that arrive

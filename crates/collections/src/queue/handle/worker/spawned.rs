@@ -74,6 +74,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static, R: Send + 'static> Worker
         H: FnOnce(T, Attempt) -> F + Clone + Send + Sync + 'static,
         F: Future<Output = Result<R, Failure>> + Send + 'static,
     {
+        self.spawns = true;
         let places = Arc::new(Semaphore::new(self.concurrency.min(Semaphore::MAX_PERMITS)));
         if let Some(undo) = self.undo.take() {
             let places = places.clone();

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use atomix_resource::fencing::{Fencing, FencingToken};
 use atomix_resource::grant::{Denied, Lost, Refusal, Wait};
-use atomix_resource::{ClusterId, Joinable, LocalTime, Transaction};
+use atomix_resource::{ClusterId, HeldBack, Joinable, LocalTime, Transaction};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tracing::{Instrument, Span};
@@ -182,7 +182,7 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
         let start = |claimed: TaskClaim| async move {
             match tasks.decode(&claimed.attempt) {
                 Ok(task) => handler(TakenTask { task, claim: ClaimGuard(Some(claimed)) }).await,
-                Err(failure) => return Some(claimed.report(Err(failure))),
+                Err(failure) => return Some(HeldBack::collect(|| claimed.report(Err(failure)))),
             }
             None
         };

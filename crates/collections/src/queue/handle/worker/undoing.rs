@@ -33,8 +33,8 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
     /// encoded or doesn't fit within a quota, the task is completed without it, and whoever waits for it learns
     /// [why](Dropped).
     pub fn returning<R: Serialize>(self) -> Worker<T, R> {
-        let Worker { tasks, location, concurrency, grace, undo, encode: _ } = self;
-        Worker { tasks, location, concurrency, grace, undo, encode: Some(encode_result::<R>) }
+        let Worker { tasks, location, concurrency, grace, undo, spawns, encode: _ } = self;
+        Worker { tasks, location, concurrency, grace, undo, spawns, encode: Some(encode_result::<R>) }
     }
 }
 
