@@ -72,6 +72,10 @@ export interface components {
       entries: components["schemas"]["Element"][];
       next: string | null;
     };
+    ExchangedTasks: {
+      done: number[];
+      taken: components["schemas"]["Grant"][];
+    };
     Grant: {
       attempt?: number | null;
       data?: components["schemas"]["Data"] | null;

@@ -112,3 +112,26 @@ test("closing a watch leaves the client's other connections open", PATIENT, asyn
   await topic.publish(2);
   assert.equal(relay.connections, before);
 });
+
+test("a busy worker runs each task once although responses are lost", PATIENT, async () => {
+  using relay = await Relay.to(server.url);
+  await using client = new Client({ urls: relay.url, sessionTimeout: 600_000, logger: QUIET });
+  const tasks = atomix.taskQueue<number>(uniquePath());
+  const numbers = Array.from({ length: 400 }, (_, number) => number);
+  await Promise.all(numbers.map((number) => tasks.submit(number)));
+  const [runs, stop] = [[] as number[], new AbortController()];
+  const handler = ({ data }: { data: number }): void => {
+    if (runs.push(data) === numbers.length) stop.abort();
+    if (runs.length !== 200) return;
+    relay.dropsResponses = true;
+    setTimeout(() => (relay.dropsResponses = false), 200);
+  };
+  await client.taskQueue<number>(tasks.path).work(handler, { concurrency: 64, signal: stop.signal });
+  assert.deepEqual(
+    runs.sort((a, b) => a - b),
+    numbers,
+  );
+  await until(async () => (await tasks.counts()).inHand === 0);
+  assert.equal((await tasks.counts()).due, 0);
+  assert(relay.requests.includes("/tasks/exchange/"));
+});

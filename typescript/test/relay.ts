@@ -5,6 +5,8 @@ import { type AddressInfo, connect, createServer, type Socket } from "node:net";
 export class Relay implements Disposable {
   /** The number of connections so far. */
   connections = 0;
+  /** Everything that clients have sent. */
+  requests = "";
   /** Whether requests reach the server, but their responses are replaced by a broken connection. */
   dropsResponses = false;
   #target: string | undefined;
@@ -42,6 +44,7 @@ export class Relay implements Disposable {
     };
     for (const socket of [near, far]) this.#sockets.add(socket.on("error", cut).on("close", cut));
     near.pipe(far);
+    near.on("data", (data) => (this.requests += data.toString()));
     far.on("data", (data) => (this.dropsResponses ? cut() : near.write(data)));
   }
 }

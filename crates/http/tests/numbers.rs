@@ -18,7 +18,7 @@ const COUNTS: &str = "grant server leader term lag total limit entries bytes com
     survives ready due delayed unreadable in_hand dead capacity read_micros counters gauges pid \
     burst cost RateDecision.remaining RateLimiterStatus.keys RateLimiterStatus.waiting \
     JournalPage.remaining JournalRetention.max_bytes JournalStatus.items JournalTrimmed.dropped \
-    CanceledTasks.canceled TaskGroup.running TaskGroup.waiting \
+    CanceledTasks.canceled TaskGroup.running TaskGroup.waiting TaskExchange.done ExchangedTasks.done \
     ClusterQueue.tasks ClusterParticipantPage.next /v1/cluster/participants.page";
 /// Users' own numbers.
 const DATA: &str = "if_equals estimated actual";

@@ -108,6 +108,7 @@ async fn rights_at_another_prefix_open_no_resource() {
             }
             let body = operation.pointer("/requestBody/content/application~1json/schema");
             let body = body.map(|schema| sample(&description, schema).to_string()).unwrap_or_default();
+            let body = if path.contains("/exchange/") { json!({"take": ["1"]}).to_string() } else { body };
             let caller =
                 if path.contains("/take/") { caller.with("idempotency-key", "1") } else { caller.clone() };
             let reply = caller.send(&method.to_uppercase(), &uri, body).await;

@@ -7,6 +7,7 @@ import { AtomixError, Closed, Unavailable } from "../errors.js";
 import { POLL_TIME, pollUntil, type Transport } from "../net/transport.js";
 import { happens, ignore, now, type Signals, sleep } from "../time.js";
 import { Turns } from "../turns.js";
+import type { Wire } from "../wire.js";
 import type { Holding } from "./holding.js";
 import { Renewer } from "./renewer.js";
 import { CLOSING_TIME, Session } from "./session.js";
@@ -17,6 +18,17 @@ const SESSION_GRANTS = 512;
 const WITHDRAWAL_TIME = 1000;
 /** The most survived attempts in one request, which keeps its headers within the limits of proxies. */
 const SURVIVALS_PER_REQUEST = 100;
+
+/** Gives a holding the grant from a request that was sent at `sent`, unless that has to be repeated. */
+function accept(session: Session, holding: Holding, grant: Wire["Grant"], sent: number): true | undefined {
+  session.catchUp();
+  const keptUntil = Math.max(sent + grant.valid_for_ms, grant.task ? session.validUntil : 0);
+  // If the response was delayed, the grant might expire before the next renewal, so ask again.
+  if (session.isEnded || keptUntil - now() < session.validity / 2) return undefined;
+  holding.confirm(grant, sent);
+  if (holding.kind === "task") session.listenForLosses();
+  return true;
+}
 
 export class Grants {
   readonly #transport: Transport;
@@ -91,9 +103,16 @@ export class Grants {
   ): Promise<boolean | undefined> {
     const session =
       holding.session?.isEnded === false ? holding.session : await this.#place(holding, deadline, signals);
+    const survivals = holding.kind === "task" ? this.#survivals.get(holding.path) : undefined;
+    if (holding.expectsTask && !survivals?.size) {
+      const taking = session.exchanges.take(holding);
+      await happens(taking, Infinity, signals);
+      const taken = await taking;
+      this.#closing.throwIfAborted();
+      if (taken) return accept(session, holding, ...taken);
+    }
     const request = { ...session.asking(holding), signals };
     if (holding.kind !== "membership") request.wait = pollUntil(until, Math.min(POLL_TIME, session.validity));
-    const survivals = holding.kind === "task" ? this.#survivals.get(holding.path) : undefined;
     const survived = [...(survivals ?? [])].slice(0, SURVIVALS_PER_REQUEST);
     if (survived.length > 0) request.headers = { ...request.headers, "atomix-survived": survived.join(",") };
     const reply = await session.send(request, Math.min(deadline, now() + 2 * POLL_TIME));
@@ -102,14 +121,7 @@ export class Grants {
 
     const { code, reason, retry_after_ms: pause = 0 } = reply.problem ?? {};
     if (reply.status === 200) {
-      const grant = reply.as("Grant");
-      session.catchUp();
-      const keptUntil = Math.max(reply.sent + grant.valid_for_ms, grant.task ? session.validUntil : 0);
-      // If the response was delayed, the grant might expire before the next renewal, so ask again.
-      if (session.isEnded || keptUntil - now() < session.validity / 2) return undefined;
-      holding.confirm(grant, reply.sent);
-      if (holding.kind === "task") session.listenForLosses();
-      return true;
+      return accept(session, holding, reply.as("Grant"), reply.sent);
     } else if (reason === "waiting-period" && now() + pause < until) {
       await sleep(Math.min(pause, 1000), signals);
     } else if (code === "already-held" || reason === "other-parameters") {

@@ -32,6 +32,8 @@ export class Holding {
   validUntil = 0;
   /** Whether the application has stopped relying on the grant. */
   isEnded = false;
+  /** Whether the queue probably has a task ready, so that the request needn't wait. */
+  expectsTask = false;
   /** Whether a transaction may have completed the task. */
   isCompleting = false;
   /** Whether a handler has started the task's only attempt, so that the task must not run again. */

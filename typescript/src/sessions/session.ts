@@ -5,6 +5,7 @@ import type { Reply, Request } from "../net/request.js";
 import { ATTEMPT_TIME, POLL_TIME, type Transport } from "../net/transport.js";
 import { fromStamp, ignore, now, sleep } from "../time.js";
 import type { Wire } from "../wire.js";
+import { Exchanges } from "./exchanges.js";
 import { Holding, slotOf } from "./holding.js";
 import type { Report } from "./renewal-thread.js";
 import type { Renewer } from "./renewer.js";
@@ -26,6 +27,7 @@ const ROUTES: Record<Wire["GrantKind"], string> = {
 export class Session {
   /** A holding keeps its slot until it is released, or the next caller could receive the old grant. */
   readonly holdings = new Map<string, Holding>();
+  readonly exchanges = new Exchanges((request, deadline) => this.send(request, deadline));
   readonly cluster: string | undefined;
   validity: number;
   validUntil: number;

@@ -9,7 +9,7 @@ import { Holding } from "../sessions/holding.js";
 import { underGuard } from "../sessions/scope.js";
 import { CLOSING_TIME, type Session } from "../sessions/session.js";
 import { onGuardLoss, type StopOptions, untilStopped } from "../sessions/stopping.js";
-import { duration, happens, ignore, sleep } from "../time.js";
+import { duration, happens, ignore, now, sleep } from "../time.js";
 import { Attempt, type Codecs, resultOf } from "./attempt.js";
 import { Dead, describe, isShortage, Postpone, Retry } from "./failures.js";
 import { type History, historyOf } from "./records.js";
@@ -19,6 +19,10 @@ import { Span } from "./tracing.js";
 
 /** The most requests for tasks that are in flight at once. */
 const MAX_TAKES = 64;
+/** A larger appetite than this shows that the queue has a backlog. */
+const BACKLOG = 4;
+/** A handler that blocks the event loop for longer would hold up the reports of the tasks that came with it. */
+const BLOCKING = 20;
 /** The delay before a task runs again if its last attempt failed through no fault of its own. */
 const POSTPONEMENT = 5000;
 /** How long to keep a task after its time limit. A release before the cluster's limit would cost no attempt. */
@@ -77,6 +81,8 @@ function endingOf(error: unknown, holding: Holding, hasBegun: boolean): Ending {
 
 async function report(session: Session, holding: Holding, ending: Ending): Promise<void> {
   const { path, grant } = holding;
+  const isPlain = ending.route === "done" && !ending.body;
+  if (isPlain && grant && (await session.exchanges.done(holding, grant.grant))) return;
   const query = { grant: grant?.grant, ...ending.query };
   const request = { method: "POST", route: `tasks/${ending.route}${path}`, query } as const;
   try {
@@ -98,10 +104,14 @@ export class Worker<T, R, P> {
   readonly #concurrency: number;
   readonly #takes = new Set<Promise<void>>();
   readonly #running = new Map<Holding, Promise<void>>();
+  /** The running tasks that only await their report, and whose successors can be taken in the same request. */
+  readonly #done = new Set<Holding>();
   /**
    * How many takes to keep in flight. Each costs the cluster a write, so this grows only while they succeed.
    */
   #appetite = 1;
+  /** Whether the latest attempt completed its task. */
+  #hasSucceeded = false;
   readonly #timeLimits: TimeLimits;
 
   constructor(
@@ -154,7 +164,7 @@ export class Worker<T, R, P> {
   /** Starts as many takes as there is capacity for. */
   #pump(stopping: AbortController): void {
     const hasRoom = (): boolean =>
-      this.#takes.size < Math.min(this.#appetite, this.#concurrency - this.#running.size);
+      this.#takes.size < Math.min(this.#appetite, this.#concurrency - this.#running.size + this.#done.size);
     while (!stopping.signal.aborted && hasRoom()) {
       const take = this.#take(stopping).then((holding) => {
         this.#takes.delete(take);
@@ -163,7 +173,8 @@ export class Worker<T, R, P> {
           Math.min(this.#appetite + (holding ? 1 : -1), MAX_TAKES, this.#concurrency),
         );
         if (holding) {
-          const handling = this.#handle(holding, stopping.signal).then(() => {
+          const handling = this.#handle(holding, stopping).then(() => {
+            this.#done.delete(holding);
             this.#running.delete(holding);
             this.#pump(stopping);
           });
@@ -177,6 +188,8 @@ export class Worker<T, R, P> {
 
   async #take(stopping: AbortController): Promise<Holding | undefined> {
     const holding = new Holding("task", this.path, { undo: this.options.undo && true });
+    // The queue only slows down a failing worker if its takes wait.
+    holding.expectsTask = this.#appetite > BACKLOG && this.#hasSucceeded;
     try {
       if (!(await this.link.grants.acquire(holding, Infinity, [stopping.signal]))) return undefined;
       if (!stopping.signal.aborted) return holding;
@@ -195,7 +208,7 @@ export class Worker<T, R, P> {
     return undefined;
   }
 
-  async #handle(holding: Holding, stopping: AbortSignal): Promise<void> {
+  async #handle(holding: Holding, stopping: AbortController): Promise<void> {
     const { task, attempt, headers } = holding.grant ?? {};
     const { session } = holding;
     const span = Span.processing(this.path, headers ?? {});
@@ -203,7 +216,13 @@ export class Worker<T, R, P> {
     span.set("atomix.attempt", attempt ?? 1);
     const warn = (text: string): void => this.link.transport.warn(`task ${task} of ${this.path}: ${text}`);
     const unwatch = this.#timeLimits.watch(holding);
-    const ending = await span.run(() => this.#call(holding, stopping, warn));
+    // Give each task its own turn of the event loop, so that the previous one is reported first.
+    if (session?.exchanges.isPaused) await new Promise(setImmediate);
+    const began = now();
+    const calling = span.run(() => this.#call(holding, stopping.signal, warn));
+    if (now() > began + BLOCKING) session?.exchanges.pause(1000);
+    const ending = await calling;
+    this.#hasSucceeded = ending.route === "done";
     unwatch();
     let result: string = ending.result;
     try {
@@ -222,6 +241,10 @@ export class Worker<T, R, P> {
         }
       } else if (session) {
         const reporting = session.giveBack(holding, () => report(session, holding, ending));
+        if (this.#hasSucceeded && this.#appetite > BACKLOG) {
+          this.#done.add(holding);
+          this.#pump(stopping);
+        }
         if (!(await happens(reporting, this.link.settings.timeout))) warn("its result isn't confirmed yet");
       }
     } catch (error) {

@@ -10,7 +10,7 @@ use crate::problem::{Problem, Result};
 use crate::request::single;
 
 const KEY: HeaderName = HeaderName::from_static("idempotency-key");
-const KEY_BYTES: usize = 255;
+pub(super) const KEY_BYTES: usize = 255;
 
 /// The idempotency key that identifies a take within its session.
 #[derive(IntoParams)]

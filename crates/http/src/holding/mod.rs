@@ -18,6 +18,7 @@ mod account;
 mod completion;
 mod delegated;
 mod elections;
+mod exchange;
 mod grant;
 mod groups;
 mod keys;
@@ -61,7 +62,8 @@ const WAIT_FACTOR: u32 = 4;
 
 pub(crate) fn routes() -> Routes {
     let exclusive = locks::routes().merge(semaphores::routes()).merge(elections::routes());
-    sessions::routes().merge(exclusive).merge(groups::routes()).merge(takes::routes()).merge(shards::routes())
+    let taking = takes::routes().merge(exchange::routes());
+    sessions::routes().merge(exclusive).merge(groups::routes()).merge(taking).merge(shards::routes())
 }
 
 #[derive(Deserialize, IntoParams)]

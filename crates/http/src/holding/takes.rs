@@ -101,7 +101,7 @@ struct TakeTask {
 /// The optional details that a worker wants with its task (RFC 7240).
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
-struct Preferences {
+pub(super) struct Preferences {
     /// Send `timing` to receive `waited_ms`, which costs the cluster one more read. Send `steps` if the worker
     /// knows steps, or it never receives a task that has begun one. Separate both with a comma.
     #[param(rename = "Prefer", nullable = false)]
@@ -109,7 +109,15 @@ struct Preferences {
 }
 
 impl Preferences {
-    fn has(&self, name: &str) -> bool {
+    pub(super) fn skill(&self, undo: Option<bool>) -> Skill {
+        match (undo, self.has("steps")) {
+            (Some(true), _) => Skill::Undoing,
+            (_, true) => Skill::Steps,
+            (_, false) => Skill::Plain,
+        }
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
         self.prefer.iter().flat_map(|list| list.split(',')).any(|it| it.trim().eq_ignore_ascii_case(name))
     }
 }
@@ -123,19 +131,23 @@ impl<S: Send + Sync> FromRequestParts<S> for Preferences {
     }
 }
 
-async fn take(
+pub(super) async fn take(
     request: &SessionRequest,
     path: &str,
     wanted: Wanted,
-    wait: Wait,
+    wait_ms: Option<u64>,
     wants_timing: bool,
-) -> Result<Response, Rejection> {
-    let taken = request.acquire(path, &wanted, None, wait.wait_ms).await.map_err(Rejection::of_request)?;
-    let Some(mut grant) = taken else { return Ok(StatusCode::NO_CONTENT.into_response()) };
+) -> Result<Option<Grant>> {
+    let Some(mut grant) = request.acquire(path, &wanted, None, wait_ms).await? else { return Ok(None) };
     if wants_timing && let Some(token) = &grant.token {
         grant.waited_ms = request.waited_ms(path, Index(token.0)).await;
     }
-    Ok(Json(grant).into_response())
+    Ok(Some(grant))
+}
+
+fn respond(taken: Result<Option<Grant>>) -> Result<Response, Rejection> {
+    let taken = taken.map_err(Rejection::of_request)?;
+    Ok(taken.map_or_else(|| StatusCode::NO_CONTENT.into_response(), |grant| Json(grant).into_response()))
 }
 
 /// Handles a request that completes, fails or releases an item or task.
@@ -167,7 +179,7 @@ async fn take_item(
     Params(wait): Params<Wait>,
     key: TakeKey,
 ) -> Result<Response, Rejection> {
-    take(&request, &path, Wanted::Item { key: key.key }, wait, false).await
+    respond(take(&request, &path, Wanted::Item { key: key.key }, wait.wait_ms, false).await)
 }
 
 /// Marks an item that the session took as done, which removes it from the queue.
@@ -227,12 +239,8 @@ async fn take_task(
     survivals: Survivals,
 ) -> Result<Response, Rejection> {
     survivals.report(&caller, &path).await;
-    let skill = match (undo, preferences.has("steps")) {
-        (Some(true), _) => Skill::Undoing,
-        (_, true) => Skill::Steps,
-        (_, false) => Skill::Plain,
-    };
-    take(&request, &path, Wanted::Task { key, skill }, Wait { wait_ms }, preferences.has("timing")).await
+    let wanted = Wanted::Task { key, skill: preferences.skill(undo) };
+    respond(take(&request, &path, wanted, wait_ms, preferences.has("timing")).await)
 }
 
 /// Marks a task that the session took as done, which removes it from the queue.

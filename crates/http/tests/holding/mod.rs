@@ -3,6 +3,7 @@
 mod across_gateways;
 mod adjustments;
 mod completions;
+mod exchange;
 mod locks;
 mod losses;
 mod members;
