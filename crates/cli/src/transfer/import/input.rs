@@ -79,6 +79,13 @@ pub(super) struct Resource {
     may_repeat: bool,
 }
 
+impl Resource {
+    /// Returns the encoded size of all records.
+    pub(super) fn bytes(&self) -> u64 {
+        self.places.iter().map(|place| place.end - place.start).sum()
+    }
+}
+
 impl Input {
     /// Reads and validates an input. If `to` is set, it replaces the exported path.
     pub(super) fn read(input: impl Read, name: &str, to: Option<&str>) -> Result<Input> {

@@ -11,6 +11,7 @@ use atomix::resource::{self, Handle, Sharing};
 use atomix::{Atomix, Session};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use indicatif::ProgressBar;
+use tokio::sync::Semaphore;
 
 use super::input::{Input, Resource};
 use super::{journals, queues, singles, tables};
@@ -20,7 +21,12 @@ use crate::transfer::progress;
 use crate::transfer::record::{Kind, Record};
 
 /// How many resources to import concurrently. Concurrency lets many small resources share disk syncs.
-const CONCURRENT_RESOURCES: usize = 16;
+const CONCURRENT_RESOURCES: usize = 512;
+/// How many of those may exceed [`SMALL_BYTES`] or [`SMALL_RECORDS`]. This limits the memory for batches, and
+/// how long their calls wait in the client.
+const CONCURRENT_LARGE_RESOURCES: usize = 16;
+const SMALL_BYTES: u64 = 8 << 10;
+const SMALL_RECORDS: u64 = 16;
 /// The maximum number of records in a batch. Batches are also limited by [`BATCH_BYTES`].
 const BATCH_RECORDS: usize = 500;
 const BATCH_BYTES: usize = 512 << 10;
@@ -77,7 +83,10 @@ impl<'a> Pass<'a> {
         let session = &atomix.session().await?;
         let records = input.resources.values().map(|resource| resource.records).sum();
         let bar = &progress::step(if is_writing { "importing" } else { "comparing" }, Some(records));
+        let large = Semaphore::new(CONCURRENT_LARGE_RESOURCES);
         let visits = stream::iter(&input.resources).map(async |(path, resource)| {
+            let is_large = resource.bytes() > SMALL_BYTES || resource.records > SMALL_RECORDS;
+            let _permit = if is_large { Some(large.acquire().await) } else { None };
             let tally = Tally::default();
             let pass = Pass { args, is_writing, path, exists: false, tally, bar, session, input, resource };
             let named = |failure: Failure| Failure::new(failure.exit, format!("{path}: {}", failure.message));
