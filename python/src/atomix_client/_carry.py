@@ -126,6 +126,8 @@ class Original(Generic[V]):
         self.value = self._decode(data, path, key)
         # Unlike a custom codec, a built-in one leaves `data` alone, and encodes with `plain`.
         is_simple = is_lossless and codec._kind is not None
+        if codec._kind is type(stored) and codec._kind in (str, int, bool):
+            return
         if is_simple and is_untyped(codec):
             return
         # Encode the value now, because the application may modify it in place. If the value can't be written

@@ -250,7 +250,7 @@ class Client:
 
         If a concurrent write changes something that the function read, the function is called again with a
         new transaction. It should therefore have no side effects outside the transaction. If the function
-        raises an exception, the transaction isn't committed.
+        raises an exception, the transaction isn't committed. A function that only reads needs no commit.
 
         The function sees one consistent state, plus its own writes. Each `get` is a request, so you should
         read many keys of a map with `MapWithin.get_many`. That matters most for keys that are absent: on a
@@ -265,7 +265,9 @@ class Client:
         while True:
             try:
                 with self.transaction() as transaction:
-                    return _bridge.result_of(function(transaction))
+                    result: T = _bridge.result_of(function(transaction))
+                    transaction._end_if_only_read()
+                    return result
             except Conflict:
                 if now() > deadline:
                     raise

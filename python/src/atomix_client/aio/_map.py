@@ -376,7 +376,8 @@ class MapWithin(Within, Generic[K, V]):
 
     def _key(self, key: K) -> Any:
         # Keys are plain JSON, in which bytes are a list.
-        return json.loads(dumps(self._keys.encode(key)))
+        data = self._keys.encode(key)
+        return data if type(data) is str else json.loads(dumps(data))
 
     def _place(self, key: K) -> Part:
         return {"path": self._path, "key": self._key(key)}

@@ -205,6 +205,10 @@ class Transaction:
         is_fence = condition["op"] in _HELD.values()
         return Fenced(reply.detail, "fenced") if is_fence else Unmet(reply.detail, reply.code)
 
+    def _end_if_only_read(self) -> None:
+        """Saves the commit of a transaction that only read, because all its reads came from one state."""
+        self._is_over |= not (self._effects or self._conditions)
+
     def _check_open(self) -> None:
         if self._is_over:
             raise RuntimeError("this transaction has already ended: start a new one")
@@ -243,9 +247,10 @@ class Transaction:
     def _remember(self, place: Part, row: Any, codec: Codec[V]) -> Original[V] | None:
         if row is None:
             return None
-        original = Original(codec, row["value"], place["path"], _key_of(place))
-        original.earlier = self._originals.get((place["path"], _key_of(place)))
-        self._originals[place["path"], _key_of(place)] = original
+        name = place["path"], _key_of(place)
+        original = Original(codec, row["value"], *name)
+        original.earlier = self._originals.get(name)
+        self._originals[name] = original
         return original
 
     def _encode(self, place: Part, codec: Codec[V], value: V) -> Any:
