@@ -41,9 +41,9 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &m
         let problem = format!("{} has {}", trouble.path, count(trouble.dead_tasks, "dead task"));
         let path = argument(&trouble.path);
         let remedy = format!(
-            "run `atomix tasks list {path} --state dead` to see why; if a task still needs to run, retry \
-             it with `atomix tasks revive {path} ID`; otherwise, delete it with `atomix tasks discard \
-             {path} ID`"
+            "run `atomix tasks list {path} --state dead` to see why; if a task still needs to run, and no \
+             undo handler has started on it, retry it with `atomix tasks revive {path} ID`; otherwise, \
+             delete it with `atomix tasks discard {path} ID`"
         );
         Finding::new(Severity::Warning, Subject::DeadTasks, &problem, &remedy)
     });
