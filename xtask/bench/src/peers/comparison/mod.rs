@@ -92,7 +92,13 @@ impl Options {
     fn systems(&self) -> Result<Vec<System>> {
         let server = System::atomix(self.atomix.last())?.program;
         let mut systems = Vec::new();
-        for (kind, name) in [(Kind::Atomix, "Atomix"), (Kind::Secure, "TLS, rules")] {
+        let ours = [
+            (Kind::Atomix, "Atomix"),
+            (Kind::Secure, "TLS, rules"),
+            (Kind::Threads, "threads"),
+            (Kind::Gateway, "gateway"),
+        ];
+        for (kind, name) in ours {
             if self.atomix.len() > 1 {
                 let numbered = (1..).zip(&self.atomix);
                 systems.extend(numbered.map(|(n, path)| System::new(kind, &format!("{name} {n}"), path)));
@@ -100,8 +106,6 @@ impl Options {
                 systems.push(System::new(kind, name, &server));
             }
         }
-        systems.push(System::new(Kind::Threads, "threads", &server));
-        systems.push(System::new(Kind::Gateway, "gateway", &server));
         systems.push(System::new(Kind::Etcd, "etcd", &self.etcd));
         systems.push(System::new(Kind::SecureEtcd, "etcd, TLS", &self.etcd));
         systems.push(System::new(Kind::ZooKeeper, "ZooKeeper", &self.zookeeper));
