@@ -51,7 +51,7 @@ class TaskStatus:
     progress: Any = field(repr=False)
     """The latest value that a handler passed to `Attempt.progress`, as JSON data, or `None`."""
     undo: UndoStatus | None
-    """The state of the task's undoing, or `None` if it needs none."""
+    """The state of its undoing, or `None` if it needs none or has left the queue without a kept result."""
     _path: str = field(repr=False)
     _found: Mapping[str, Any] = field(repr=False)
 
@@ -99,7 +99,9 @@ class TaskHistory:
     errors: list[str]
     """The task's last five errors, oldest first."""
     steps: Mapping[str, StepInfo]
-    """The steps that have begun, by name and in order, including those that didn't finish."""
+    """The steps that the main handler has begun, by name and in order, even if they didn't finish."""
+    undo_steps: Mapping[str, StepInfo]
+    """The steps of the undo handler. They are listed separately, so that a retry doesn't undo them too."""
 
     @property
     def unfinished(self) -> list[StepInfo]:
@@ -112,7 +114,7 @@ class TaskHistory:
         Raises:
             Undecodable: The output doesn't fit `type`.
         """
-        step = self.steps.get(name)
+        step = self.steps.get(name) or self.undo_steps.get(name)
         if step is None or step.is_sleep or not step.is_finished:
             return None
         return decoded(codec_of(type), step._output, f"the output of step {name!r}")
@@ -124,13 +126,16 @@ def status_of(found: Any, path: str) -> TaskStatus:
     return TaskStatus(int(found["id"]), state, _outcome(found), attempts, error, progress, undo, path, found)
 
 
+def _steps_of(steps: Any) -> dict[str, StepInfo]:
+    return {
+        it["name"]: StepInfo(it["name"], it["key"], it["sleep"], it["finished"], it.get("output"))
+        for it in steps
+    }
+
+
 def history_of(found: Any) -> TaskHistory:
-    steps = [
-        StepInfo(it["name"], it["key"], it["sleep"], it["finished"], it.get("output"))
-        for it in found["steps"]
-    ]
     errors = [error["text"] or error["reason"] for error in found["errors"]]
-    return TaskHistory(_outcome(found), errors, {step.name: step for step in steps})
+    return TaskHistory(_outcome(found), errors, _steps_of(found["steps"]), _steps_of(found["undo_steps"]))
 
 
 def _outcome(found: Any) -> Outcome | None:

@@ -123,7 +123,7 @@ def test_an_output_that_can_never_be_stored_ends_its_task(
 @pytest.mark.parametrize("outcome", ["dead", "removed"])
 def test_an_unfinished_task_is_undone(launch: Launch, observer: Observer, outcome: str) -> None:
     observer.tasks.configure(QueueSettings(attempts=1, backoff=(0.001, 0.001)))
-    task = observer.tasks.submit("a")
+    task = observer.tasks.submit("a", keep_result=3600)
     driver = launch()
     driver.start("work", concurrency=1, undo=True)
     handler = driver.scope("task")
@@ -139,8 +139,14 @@ def test_an_unfinished_task_is_undone(launch: Launch, observer: Observer, outcom
     assert not observer.tasks.revive(task.id) and not observer.tasks.discard(task.id)
     run_step(driver, undo, "refund", "refunded")
     undo.finish("dead")
-    driver.scope("undo", steps=steps | {"refund": "refunded"}).finish()
+    # A retry that saw the refund among the steps would undo that too.
+    retry = driver.scope("undo", steps=steps)
+    history = observer.tasks.history(task.id)
+    assert history and list(history.undo_steps) == ["refund"] and history.output("refund") == "refunded"
+    retry.finish()
     until(lambda: observer.tasks.discard(task.id) or not observer.tasks.get(task.id))
+    status = observer.tasks.status(task.id)
+    assert status and status.undo and (status.undo.is_done, status.undo.attempts) == (True, 2)
 
 
 def test_a_group_keeps_its_limit_when_a_worker_is_killed(launch: Launch, observer: Observer) -> None:

@@ -43,7 +43,7 @@ export interface TaskStatus<R = unknown, P = unknown> {
   result: R | undefined;
   /** Why a task that is done has no `result`. */
   noResult: "not-kept" | "too-large" | "unencodable" | "no-room" | undefined;
-  /** How far the undo handler has come, if the task needs it. */
+  /** How far the undo handler has come, if the task needs it. It lasts as long as the task or its result. */
   undo: { isDone: boolean; attempts: number; error: string | undefined } | undefined;
 }
 
@@ -68,23 +68,23 @@ export interface History {
   errors: { attempt: number; text: string }[];
   /** In the order in which they began. A step that isn't finished may or may not have done its work. */
   steps: { name: string; key: string; isSleep: boolean; isFinished: boolean }[];
+  /** The steps of the undo handler. They are listed separately, so that a retry doesn't undo them too. */
+  undoSteps: History["steps"];
   /** Returns the output of a step, or `undefined` if it hasn't finished. */
   output<O = unknown>(name: string, schema?: Schema<O>): O | undefined;
 }
 
 export function historyOf(path: string, reply: Reply): History {
-  const { outcome, errors, steps } = reply.as("TaskHistory");
+  const { outcome, errors, steps, undo_steps: undoSteps } = reply.as("TaskHistory");
+  const listed = (list: typeof steps): History["steps"] =>
+    list.map(({ name, key, sleep, finished }) => ({ name, key, isSleep: sleep, isFinished: finished }));
   return {
     outcome: outcome === "pending" ? undefined : outcome,
     errors: errors.map(({ attempt, text }) => ({ attempt, text })),
-    steps: steps.map(({ name, key, sleep, finished }) => ({
-      name,
-      key,
-      isSleep: sleep,
-      isFinished: finished,
-    })),
+    steps: listed(steps),
+    undoSteps: listed(undoSteps),
     output: (name, schema) => {
-      const step = steps.find((it) => it.name === name && it.finished);
+      const step = [...steps, ...undoSteps].find((it) => it.name === name && it.finished);
       return step && new Codec(`the step ${JSON.stringify(name)} of ${path}`, schema).decode(step.output);
     },
   };

@@ -193,6 +193,8 @@ pub(super) struct Undo {
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) attempts: u32,
     #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) steps: usize,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) error: Option<TaskError>,
 }
 
@@ -210,6 +212,8 @@ pub(super) struct TaskResult {
     pub(super) dropped: Option<Dropped>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) attempts: u32,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) undo: Option<Undo>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) error: Option<TaskError>,
 }

@@ -21,6 +21,18 @@ fn error_of(TaskError { attempt, reason, text, .. }: TaskError) -> AttemptEnd {
     AttemptEnd { attempt, reason, text }
 }
 
+fn undo_line(
+    UndoRecord { is_removed, has_started, is_done, attempts, steps, error }: UndoRecord,
+) -> line::Undo {
+    let error = error.map(error_line);
+    line::Undo { canceled: is_removed, started: has_started, done: is_done, attempts, steps, error }
+}
+
+fn undo_of(line::Undo { canceled, started, done, attempts, steps, error }: line::Undo) -> UndoRecord {
+    let error = error.map(error_of);
+    UndoRecord { is_removed: canceled, has_started: started, is_done: done, attempts, steps, error }
+}
+
 /// Adds a task's worklog to its line.
 pub(super) fn with_worklog(task: line::Task, worklog: WorklogRecord) -> line::Task {
     let WorklogRecord { keep_ms, progress, seed, steps, undo } = worklog;
@@ -31,19 +43,12 @@ pub(super) fn with_worklog(task: line::Task, worklog: WorklogRecord) -> line::Ta
         }
         StepState::Sleep(ms) => line::Step { name, output: None, sleep_ms: Some(ms) },
     };
-    let undo = undo.map(|UndoRecord { is_removed, has_started, is_done, attempts, error }| line::Undo {
-        canceled: is_removed,
-        started: has_started,
-        done: is_done,
-        attempts,
-        error: error.map(error_line),
-    });
     line::Task {
         keep_result_ms: keep_ms,
         progress: progress.map(|progress| Form::Value.written(&progress)),
         key_seed: (!steps.is_empty()).then(|| format!("{:032x}", u128::from_be_bytes(seed.0))),
         steps: steps.into_iter().map(step).collect(),
-        undo,
+        undo: undo.map(undo_line),
         ..task
     }
 }
@@ -69,13 +74,7 @@ pub(super) fn take_worklog(task: &mut line::Task) -> Result<Option<WorklogRecord
         progress: task.progress.take().map(|progress| Form::Value.read(progress)).transpose()?,
         seed,
         steps: task.steps.drain(..).map(step).collect::<Result<_, _>>()?,
-        undo: task.undo.take().map(|line::Undo { canceled, started, done, attempts, error }| UndoRecord {
-            is_removed: canceled,
-            has_started: started,
-            is_done: done,
-            attempts,
-            error: error.map(error_of),
-        }),
+        undo: task.undo.take().map(undo_of),
     };
     worklog.check().map_err(|refusal| refusal.to_string())?;
     Ok((worklog != WorklogRecord::default()).then_some(worklog))
@@ -94,6 +93,7 @@ pub(super) fn result_line(path: String, KeptRecord { id, ttl_ms, kept }: KeptRec
         value,
         dropped,
         attempts: kept.attempts,
+        undo: kept.undo.map(|undo| undo_line(*undo)),
         error: kept.error.map(error_line),
     }
 }
@@ -104,6 +104,11 @@ pub(super) fn result_of(line: line::TaskResult) -> Result<KeptRecord, String> {
         (Some(value), None) => Some(Ok(Form::Value.read(value)?)),
         (None, dropped) => dropped.map(Err),
     };
-    let kept = Kept { result, attempts: line.attempts, error: line.error.map(error_of) };
+    let kept = Kept {
+        result,
+        attempts: line.attempts,
+        error: line.error.map(error_of),
+        undo: line.undo.map(undo_of).map(Box::new),
+    };
     Ok(KeptRecord { id: Index(line.id), ttl_ms: line.ttl_ms, kept })
 }

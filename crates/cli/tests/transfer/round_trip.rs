@@ -124,7 +124,7 @@ async fn fill_queues(atomix: &Atomix, folder: &str, random: &mut Random) -> impl
     in_hand
 }
 
-/// Leaves a result, a task that waits to be undone, and a sleeping task with steps and progress.
+/// Leaves a result, an undone task, a task that waits to be undone, and a sleeping task with steps and progress.
 async fn fill_steps(atomix: &Atomix, folder: &str, random: &mut Random) {
     let (path, settings) = (format!("{folder}/steps"), QueueSettings::default().group_concurrency(3));
     let tasks = atomix.task_queue::<u8>(&path, settings.keep_results(DAY)).await.expect("a queue");
@@ -132,10 +132,21 @@ async fn fill_steps(atomix: &Atomix, folder: &str, random: &mut Random) {
     let queue = Handle::<Queue>::open(&session, &path, &None, Sharing::Shared).await.expect("a queue");
     queue.command(&SetUndoHandler { is_on: true }).await.expect("a reply");
     tasks
-        .submit_all_with([0, 1, 2].map(|task| (task, TaskOptions::new().keep_result(DAY))))
+        .submit_all_with([0, 1].map(|task| (task, TaskOptions::new().keep_result(DAY))))
         .await
         .expect("room");
     tasks.take().await.expect("a task").done_with(&data(random, 2, false)).await.expect("a reply");
+    let task = tasks.take().await.expect("a task");
+    let id = task.attempt().id();
+    task.fail(Failure::permanent("never")).await.expect("a reply");
+    let worker = tasks.worker().undo(async |_, attempt, _| attempt.step("refund", async |_| Ok(())).await);
+    let is_undone = async || tasks.discard(id).await.expect("a reply");
+    let stop = async { while !is_undone().await {} };
+    worker.run_until(stop, async |_, _| Err("no task is waiting".into())).await.expect("a worker");
+    tasks
+        .submit_all_with([2, 3].map(|task| (task, TaskOptions::new().keep_result(DAY))))
+        .await
+        .expect("room");
     tasks.take().await.expect("a task").fail(Failure::permanent("never")).await.expect("a reply");
     let task = tasks.take().await.expect("a task");
     let (attempt, output) = (task.attempt(), data(random, 2, false));
@@ -197,7 +208,8 @@ async fn every_kind_keeps_its_content() {
         for name in TYPES {
             assert!(export.contains(&format!(r#"{{"type":"{name}""#)), "seed {seed}: no {name} in {export}");
         }
-        let of_steps = ["undo", "undo_handler", "progress", "output", "sleep_ms", "group_concurrency"];
+        let of_steps =
+            ["undo", "undo_handler", "done", "progress", "output", "sleep_ms", "group_concurrency"];
         for field in
             ["dead", "rerun", "errors", "tick", "covered_local", "backoff_ms"].into_iter().chain(of_steps)
         {

@@ -134,8 +134,10 @@ pub struct HistoryFacts {
     outcome: Stage,
     /// The last five errors, oldest first.
     errors: Vec<TaskError>,
-    /// The steps, in the order in which they began.
+    /// The steps of the main handler, in the order in which they began.
     steps: Vec<TaskStep>,
+    /// The steps of the undo handler.
+    undo_steps: Vec<TaskStep>,
 }
 
 /// A step that a task has begun.
@@ -166,6 +168,7 @@ impl From<&TaskHistory> for HistoryFacts {
             outcome: history.outcome.into(),
             errors: history.errors.iter().map(TaskError::from).collect(),
             steps: history.steps.iter().map(step).collect(),
+            undo_steps: history.undo_steps.iter().map(step).collect(),
         }
     }
 }

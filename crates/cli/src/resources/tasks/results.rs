@@ -85,10 +85,12 @@ pub(super) async fn history(TaskQuery { look: ResourceQuery { at, json }, id }: 
         say!("{}", json_line(&HistoryFacts::from(&history)));
         return Ok(());
     }
-    let mut table = Table::new(["step", "state", "key", "output"]);
-    for step in &history.steps {
-        let output = step.output().transpose().map(|value| shown(&or_unreadable(value), false));
-        table.row([step.name.clone(), state_of(step).into(), step.key.clone(), or_dash(output)]);
+    let mut table = Table::new(["step", "handler", "state", "key", "output"]);
+    for (handler, steps) in [("main", &history.steps), ("undo", &history.undo_steps)] {
+        for step in steps {
+            let output = or_dash(step.output().transpose().map(|value| shown(&or_unreadable(value), false)));
+            table.row([step.name.clone(), handler.into(), state_of(step).into(), step.key.clone(), output]);
+        }
     }
     say!("{}", table.to_string().trim_end());
     Ok(())

@@ -233,6 +233,8 @@ pub struct UndoRecord {
     pub is_done: bool,
     /// The number of attempts that the undo handler has made.
     pub attempts: u32,
+    /// The number of steps that the undo handler has begun. They are the last ones in the task's list.
+    pub steps: usize,
     /// How the undo handler's most recent failed attempt ended.
     pub error: Option<AttemptEnd>,
 }
@@ -278,6 +280,8 @@ pub struct Kept {
     pub attempts: u32,
     /// The last error of a task that was removed.
     pub error: Option<AttemptEnd>,
+    /// How far the undoing of the task came, if it needed any.
+    pub undo: Option<Box<UndoRecord>>,
 }
 
 /// A kept result in an export.

@@ -12,8 +12,8 @@ use super::Queue;
 use super::task::Task;
 use super::worklog::shorten;
 use crate::queue::op::{
-    AddKept, BATCH_TASKS, Complete, Dropped, Follow, ImportResults, Kept, KeptRecord, Outcome, Rejected,
-    Report, Submitted, Tracking,
+    AddKept, AttemptEnd, BATCH_TASKS, Complete, Dropped, Follow, ImportResults, Kept, KeptRecord, Outcome,
+    Rejected, Report, Submitted, Tracking, UndoRecord,
 };
 
 /// Expiration times are rounded up to a multiple of this many milliseconds, so that one log entry removes many
@@ -39,7 +39,9 @@ pub(super) struct Results {
 
 fn bytes_of(kept: &Kept) -> usize {
     let value = kept.result.as_ref().and_then(|result| result.as_ref().ok());
-    value.map_or(0, Bytes::len) + kept.error.as_ref().map_or(0, |error| error.text.len())
+    let text = |error: &Option<AttemptEnd>| error.as_ref().map_or(0, |error| error.text.len());
+    let undo = kept.undo.as_ref().map_or(0, |undo| size_of::<UndoRecord>() + text(&undo.error));
+    value.map_or(0, Bytes::len) + text(&kept.error) + undo
 }
 
 impl Results {
@@ -124,13 +126,15 @@ impl Queue {
     pub(super) fn keep_result(&mut self, cx: &mut Context<'_>, id: Index, task: &Task, outcome: Outcome) {
         let keep_ms = self.keep_ms(task);
         if keep_ms == 0 || outcome == Outcome::Dead {
-            return;
+            // A canceled task may have left a result before it was undone, which is now outdated.
+            return self.results.remove(id);
         }
         let is_done = outcome == Outcome::Done;
         let kept = Kept {
             result: is_done.then(|| encode_value(&()).map_err(|_| Dropped::Unencodable)),
             attempts: task.item.attempts,
             error: task.last_failure().filter(|_| !is_done).cloned(),
+            undo: task.undo().map(|undo| Box::new(undo.record.clone())),
         };
         self.results.insert(cx, id, keep_ms, kept);
     }
@@ -172,7 +176,9 @@ impl Apply<ImportResults> for Queue {
         for KeptRecord { id, ttl_ms, mut kept } in results.into_iter().take(BATCH_TASKS) {
             if self.task(id).is_none() && self.tracking(id) == Tracking::Untracked {
                 kept.result = kept.result.map(|result| result.and_then(Dropped::check));
-                if let Some(error) = &mut kept.error {
+                for error in
+                    kept.error.iter_mut().chain(kept.undo.iter_mut().flat_map(|undo| &mut undo.error))
+                {
                     shorten(&mut error.text);
                 }
                 self.results.insert(cx, id, ttl_ms, kept);
@@ -199,7 +205,9 @@ impl Answer<Follow> for Queue {
         let Tracking::Ended(outcome) = self.tracking(id) else { return None };
         let report = Report { outcome: Some(outcome), ..Report::default() };
         Some(match self.results.kept.get(&id).cloned() {
-            Some((_, Kept { result, attempts, error })) => Report { attempts, error, result, ..report },
+            Some((_, Kept { result, attempts, error, undo })) => {
+                Report { attempts, error, result, undo: undo.map(|undo| *undo), ..report }
+            }
             None => report,
         })
     }

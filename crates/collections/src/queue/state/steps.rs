@@ -124,7 +124,7 @@ impl Apply<BeginStep> for Queue {
             worklog.seed = seed;
             match position {
                 Some(position) => worklog.steps[position].begun_by = (token, call),
-                None => worklog.steps.push(Step { name, stage, begun_by: (token, call) }),
+                None => worklog.add_step(Step { name, stage, begun_by: (token, call) }),
             }
         });
         if !self.in_hand.contains_key(&id) {

@@ -50,6 +50,13 @@ pub(super) struct Undo {
 }
 
 impl Worklog {
+    pub(super) fn add_step(&mut self, step: Step) {
+        self.steps.push(step);
+        if let Some(undo) = &mut self.undo {
+            undo.record.steps += 1;
+        }
+    }
+
     /// Returns the total size of the steps' names and outputs.
     pub(super) fn step_bytes(&self) -> usize {
         let output = |step: &Step| if let Stage::Stored(output) = &step.stage { output.len() } else { 0 };
@@ -118,6 +125,7 @@ impl Worklog {
             if let Some(error) = &mut record.error {
                 shorten(&mut error.text);
             }
+            record.steps = record.steps.min(steps.len());
             Undo { due: (!record.is_done).then_some(now), record }
         });
         Worklog { keep_ms, progress, seed, steps: steps.into_iter().map(step).collect(), undo }

@@ -73,8 +73,8 @@ struct World {
     tasks: Vec<Task>,
     /// Every attempt so far, lost or not.
     attempts: Vec<(Sequence, Index)>,
-    /// The tasks that have left the queue, each with its result and the time until which that is kept.
-    gone: BTreeMap<Index, (Option<Result<Bytes, Dropped>>, u64)>,
+    /// The tasks that have left the queue, each with what is kept of it and the time until which that is.
+    gone: BTreeMap<Index, (Kept, u64)>,
     /// The idempotency key of each step.
     keys: BTreeMap<(Index, String), String>,
     imported: u64,
@@ -248,6 +248,7 @@ impl World {
             if task.steps.iter().all(|it| it.0 != name) {
                 let state = sleep_ms.map_or(StepState::Begun, |ms| StepState::Sleep(self.now + ms));
                 task.steps.push((name.clone(), state, (token, call)));
+                task.undo.iter_mut().for_each(|undo| undo.steps += 1);
             }
             let (_, state, by) = task.steps.iter_mut().find(|it| it.0 == name).unwrap();
             if by.0 == token && by.1 != call {
@@ -321,7 +322,8 @@ impl World {
     fn remove(&mut self, at: usize, result: Option<Result<Bytes, Dropped>>) {
         let task = self.tasks.remove(at);
         let keep_ms = task.keep_ms.max(self.policy.keep_results_ms.unwrap_or(0));
-        self.gone.insert(task.id, (result, self.now + keep_ms));
+        let kept = Kept { result, attempts: task.attempts, error: None, undo: task.undo.map(Box::new) };
+        self.gone.insert(task.id, (kept, self.now + keep_ms));
     }
 
     fn bury(&mut self, at: usize, is_removed: bool) {
@@ -395,13 +397,10 @@ impl World {
         self.imported += 1;
         if step.name == "ImportResults" {
             let (id, result) = (Index(self.imported), Some(Ok(encode_value(&1).unwrap())));
-            let record = KeptRecord {
-                id,
-                ttl_ms: SECOND,
-                kept: Kept { result: result.clone(), attempts: 1, error: None },
-            };
+            let kept = Kept { result, attempts: 1, error: None, undo: None };
+            let record = KeptRecord { id, ttl_ms: SECOND, kept: kept.clone() };
             assert_eq!(self.client.run(ImportResults { results: vec![record; 2] }), 1);
-            self.gone.insert(id, (result, self.now + SECOND));
+            self.gone.insert(id, (kept, self.now + SECOND));
             return;
         }
         let (is_dead, group) = (step.one_in(2), step.pick(&GROUPS));
@@ -473,7 +472,7 @@ impl World {
                 Vec::from_iter(steps)
             );
         }
-        for (id, (result, until)) in &self.gone {
+        for (id, (Kept { result, undo, .. }, until)) in &self.gone {
             let report = self.client.ask(Follow { task: *id });
             assert!(self.client.ask(History { task: *id }).is_none());
             let is_kept = self.now < *until;
@@ -481,6 +480,8 @@ impl World {
             let Some(report) = report else { continue };
             assert_eq!(report.outcome, Some(if result.is_some() { Outcome::Done } else { Outcome::Removed }));
             assert_eq!(report.result, result.clone().filter(|_| is_kept), "task {id}");
+            let found = report.undo.map(|undo| Box::new(UndoRecord { error: None, ..undo }));
+            assert_eq!(found, undo.clone().filter(|_| is_kept), "task {id}");
         }
         let keys = std::collections::BTreeSet::from_iter(self.keys.values());
         assert_eq!(keys.len(), self.keys.len(), "two steps have the same key");

@@ -48,7 +48,7 @@ async function load(path, id, signal) {
     read("status", ["progress", "result"]),
     read("history", ["output"]),
   ]);
-  return { task, status, steps: history?.steps ?? [] };
+  return { task, status, steps: history ? [...history.steps, ...history.undo_steps] : [] };
 }
 
 /**

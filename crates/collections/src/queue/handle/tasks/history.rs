@@ -28,8 +28,10 @@ pub struct TaskHistory {
     pub outcome: Option<Outcome>,
     /// The task's most recent errors, oldest first. These don't include the errors of its undo handler.
     pub errors: Vec<AttemptError>,
-    /// The task's steps, in the order in which they began. These include the steps of its undo handler.
+    /// The steps of the task's main handler, in the order in which they began.
     pub steps: Vec<StepInfo>,
+    /// The steps of its undo handler. They are listed separately, so that a retry doesn't undo them too.
+    pub undo_steps: Vec<StepInfo>,
 }
 
 /// A step that a task has begun.
@@ -58,17 +60,21 @@ impl TaskHistory {
             is_finished: matches!(state, StepState::Stored(_) | StepState::Sleep(0)),
             output: if let StepState::Stored(output) = state { Some(output) } else { None },
         };
+        let mut steps = Vec::from_iter(worklog.steps.into_iter().map(step));
+        let undo_steps =
+            steps.split_off(steps.len().saturating_sub(worklog.undo.map_or(0, |undo| undo.steps)));
         TaskHistory {
             outcome,
             errors: errors.into_iter().map(AttemptError::new).collect(),
-            steps: worklog.steps.into_iter().map(step).collect(),
+            steps,
+            undo_steps,
         }
     }
 
     /// Returns the step with this name, or `None` if it never began.
     #[must_use]
     pub fn step(&self, name: &str) -> Option<&StepInfo> {
-        self.steps.iter().find(|step| step.name == name)
+        self.steps.iter().chain(&self.undo_steps).find(|step| step.name == name)
     }
 
     /// Returns the output of the step with this name, or `None` if it has none.
@@ -79,7 +85,7 @@ impl TaskHistory {
         self.step(name).map_or(Ok(None), StepInfo::output)
     }
 
-    /// Returns the steps that began but didn't finish.
+    /// Returns the main handler's steps that began but didn't finish.
     pub fn unfinished(&self) -> impl Iterator<Item = &StepInfo> {
         self.steps.iter().filter(|step| !step.is_finished)
     }

@@ -33,7 +33,8 @@ pub struct TaskStatus {
     pub attempts: u32,
     /// The error of the task's most recent failed attempt, unless the task was completed afterward.
     pub error: Option<String>,
-    /// How far the [undoing](crate::queue::Worker::undo) of the task has come, if it needed any.
+    /// How far the [undoing](crate::queue::Worker::undo) of the task has come, if it needed any. Once the
+    /// task has left the queue, this is `None` unless its result is kept.
     pub undo: Option<UndoStatus>,
     progress: Option<Bytes>,
     result: Option<Result<Bytes, Dropped>>,
