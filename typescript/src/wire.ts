@@ -336,6 +336,7 @@ export interface components {
       errors: components["schemas"]["TaskError"][];
       outcome: "dead" | "done" | "pending" | "removed";
       steps: components["schemas"]["TaskStep"][];
+      undo_steps: components["schemas"]["TaskStep"][];
     };
     TaskNumber: number | string;
     TaskOutcome: {
