@@ -223,7 +223,7 @@ fn add_steps(scene: &mut Scene, count: u32, dead: Index) {
     let record = (FIRST, (task(count), extras(0), false, 0_u32, NONE, 0_u64, NONE, NONE), journal);
     scene.command(69, "ImportWith", me, ([8_u8; 16], 0_u64, vec![&record])).gives(FIRST);
     scene.command(70, "ImportOnceWith", me, vec![([8_u64; 2], &record)]).gives(FIRST);
-    scene.command(71, "ImportResults", me, vec![(1_u64, 1_000_u64, NONE, 0_u32, NONE)]).gives(1_u64);
+    scene.command(71, "ImportResults", me, vec![(1_u64, 1_000_u64, NONE, 0_u32, NONE, NONE)]).gives(1_u64);
     scene.query(72, "Follow", id).gives(SOME);
     scene.query(73, "History", id).gives(SOME);
     scene.query(74, "Policies", ());
