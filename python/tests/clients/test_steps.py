@@ -143,10 +143,12 @@ def test_an_unfinished_task_is_undone(launch: Launch, observer: Observer, outcom
     retry = driver.scope("undo", steps=steps)
     history = observer.tasks.history(task.id)
     assert history and list(history.undo_steps) == ["refund"] and history.output("refund") == "refunded"
-    retry.finish()
+    # The stored output of the charge must not pass for that of a refund with the same name.
+    assert retry.start("step", name="charge").outcome() == "stopped"
+    driver.scope("undo", steps=steps).finish()
     until(lambda: observer.tasks.discard(task.id) or not observer.tasks.get(task.id))
     status = observer.tasks.status(task.id)
-    assert status and status.undo and (status.undo.is_done, status.undo.attempts) == (True, 2)
+    assert status and status.undo and (status.undo.is_done, status.undo.attempts) == (True, 3)
 
 
 def test_a_group_keeps_its_limit_when_a_worker_is_killed(launch: Launch, observer: Observer) -> None:

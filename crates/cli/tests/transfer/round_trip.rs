@@ -124,7 +124,7 @@ async fn fill_queues(atomix: &Atomix, folder: &str, random: &mut Random) -> impl
     in_hand
 }
 
-/// Leaves a result, an undone task, a task that waits to be undone, and a sleeping task with steps and progress.
+/// Leaves a result, an undone task, two tasks that wait to be undone, and a sleeping task with steps.
 async fn fill_steps(atomix: &Atomix, folder: &str, random: &mut Random) {
     let (path, settings) = (format!("{folder}/steps"), QueueSettings::default().group_concurrency(3));
     let tasks = atomix.task_queue::<u8>(&path, settings.keep_results(DAY)).await.expect("a queue");
@@ -144,10 +144,14 @@ async fn fill_steps(atomix: &Atomix, folder: &str, random: &mut Random) {
     let stop = async { while !is_undone().await {} };
     worker.run_until(stop, async |_, _| Err("no task is waiting".into())).await.expect("a worker");
     tasks
-        .submit_all_with([2, 3].map(|task| (task, TaskOptions::new().keep_result(DAY))))
+        .submit_all_with([2, 3, 4].map(|task| (task, TaskOptions::new().keep_result(DAY))))
         .await
         .expect("room");
     tasks.take().await.expect("a task").fail(Failure::permanent("never")).await.expect("a reply");
+    let task = tasks.take().await.expect("a task");
+    task.attempt().step("charge", async |_| Ok(())).await.expect("a step");
+    assert!(tasks.abort(task.attempt().id()).await.expect("a reply"));
+    assert!(!task.done().await.expect("a reply"));
     let task = tasks.take().await.expect("a task");
     let (attempt, output) = (task.attempt(), data(random, 2, false));
     attempt.progress(&data(random, 1, false)).await.expect("a reply");
@@ -214,6 +218,11 @@ async fn every_kind_keeps_its_content() {
             ["dead", "rerun", "errors", "tick", "covered_local", "backoff_ms"].into_iter().chain(of_steps)
         {
             assert!(export.contains(&format!(r#""{field}":"#)), "seed {seed}: no {field} in {export}");
+        }
+        // An imported task gets a new ID, so nothing would ever update the result under its old one.
+        let lines = export.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+        for result in lines.filter(|line| line["type"] == "result" && !line["undo"].is_null()) {
+            assert_eq!(result["undo"]["done"], true, "seed {seed}: {result}");
         }
         first.out("backup backup").await;
         assert_eq!(content(&first.out(&format!("export {folder}/ --from backup")).await), content(&export));

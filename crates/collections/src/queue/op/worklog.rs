@@ -182,6 +182,9 @@ pub enum StepRefusal {
     /// The progress is larger than 4 KiB.
     #[error("not done: a task's progress can have at most {PROGRESS_BYTES} bytes")]
     ProgressTooLarge,
+    /// An undo handler used the name of one of the main handler's steps.
+    #[error("not done: the main handler has a step with this name; give the undo handler's step a new one")]
+    OtherHandler,
 }
 
 impl StepRefusal {

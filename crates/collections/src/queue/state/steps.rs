@@ -46,6 +46,16 @@ fn check_room(task: &Task, steps: usize, bytes: usize) -> Result<(), StepRefusal
     if used + bytes > left { Err(StepRefusal::TooLarge) } else { Ok(()) }
 }
 
+/// Finds a step by its name. An undo handler can't use a step of the main handler, because a stored output would
+/// make it skip its work.
+fn find<'a>(task: &'a Task, name: &str) -> Result<Option<(usize, &'a Step)>, StepRefusal> {
+    let first = task.undo().map_or(0, |undo| task.steps().len() - undo.record.steps);
+    match task.steps().iter().enumerate().find(|(_, step)| step.name == name) {
+        Some((position, _)) if position < first => Err(StepRefusal::OtherHandler),
+        found => Ok(found),
+    }
+}
+
 impl Queue {
     /// Returns a task in any state.
     pub(super) fn task(&self, id: Index) -> Option<(TaskState, &Task)> {
@@ -95,7 +105,7 @@ impl Apply<BeginStep> for Queue {
         if !(1..=STEP_NAME_BYTES).contains(&name.len()) {
             return Err(StepRefusal::BadName);
         }
-        let known = task.steps().iter().enumerate().find(|(_, step)| step.name == name);
+        let known = find(task, &name)?;
         let stage = match known {
             Some((_, Step { begun_by, .. })) if begun_by.0 == token && begun_by.1 != call => {
                 return Err(StepRefusal::Repeated);
@@ -139,8 +149,8 @@ impl Apply<FinishStep> for Queue {
     fn apply(&mut self, _: &mut CommandContext<'_>, step: FinishStep) -> Result<Option<Bytes>, StepRefusal> {
         let FinishStep { token, name, output, must_be_first } = step;
         let (id, task) = self.held_with(token)?;
-        let position = task.steps().iter().position(|step| step.name == name).ok_or(StepRefusal::NotBegun)?;
-        match &task.steps()[position].stage {
+        let (position, step) = find(task, &name)?.ok_or(StepRefusal::NotBegun)?;
+        match &step.stage {
             Stage::SleepsUntil(_) => return Err(StepRefusal::OtherKind),
             Stage::Stored(_) if must_be_first => return Err(StepRefusal::AlreadyStored),
             Stage::Stored(earlier) => return Ok(Some(earlier.clone())),

@@ -57,11 +57,11 @@ impl Queue {
 
     /// Moves a task to the dead-letter queue, where it waits to be undone if the queue has an undo handler.
     pub(super) fn bury(&mut self, cx: &mut Context<'_>, id: Index, mut task: Task, outcome: Outcome) {
+        self.settle(cx, id, &task, outcome);
         if self.undos.has_handler {
             let record = UndoRecord { is_removed: outcome == Outcome::Removed, ..UndoRecord::default() };
             task.worklog_mut().undo = Some(Undo { record, due: Some(cx.time()) });
         }
-        self.settle(cx, id, &task, outcome);
         self.insert_dead(id, task);
     }
 

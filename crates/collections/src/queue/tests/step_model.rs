@@ -223,6 +223,11 @@ impl World {
             let expected = task.map(|task| task.progress = Some(value.clone()));
             return assert_eq!(self.client.run(SetProgress { token, value }), expected);
         }
+        let task = task.and_then(|task| {
+            let main_steps = task.undo.as_ref().map_or(0, |undo| task.steps.len() - undo.steps);
+            let is_taken = task.steps[..main_steps].iter().any(|it| it.0 == name);
+            if is_taken { Err(StepRefusal::OtherHandler) } else { Ok(task) }
+        });
         if step.name == "FinishStep" {
             let must_be_first = step.one_in(2);
             let expected = task.and_then(|task| {

@@ -76,7 +76,7 @@ export function taskDetails(path, id) {
       "div.stack",
       { class: poll.isStale && "stale" },
       status?.outcome === "done" && result(status),
-      status?.undo && undoing(path, id, status.undo),
+      status?.undo && undoing(path, id, status.undo, status.state === "dead"),
       status?.progress && card("Progress", null, h("div.padded", {}, jsonBlock(status.progress))),
       steps.length > 0 && card("Steps", null, stepTable(steps)),
     ),
@@ -93,11 +93,12 @@ function result({ result, no_result = "" }) {
  * @param {string} path
  * @param {string} id
  * @param {NonNullable<TaskStatus["undo"]>} undo
+ * @param {boolean} isInQueue
  */
-function undoing(path, id, { done, attempts, error }) {
+function undoing(path, id, { done, attempts, error }, isInQueue) {
   const tools = done
     ? badge("finished or skipped")
-    : [badge("unfinished", "warn"), button("Skip undo", () => askToSkipUndo(path, id))];
+    : [badge("unfinished", "warn"), isInQueue && button("Skip undo", () => askToSkipUndo(path, id))];
   const history = `The queue's undo handler has made ${counted(attempts, "attempt")}.`;
   return card(
     "Undo",

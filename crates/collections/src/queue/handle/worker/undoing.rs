@@ -43,7 +43,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static, R> Worker<T, R> {
     ///
     /// The handler runs at least once for every task that dies, whatever killed it, and for every canceled or
     /// aborted task that has begun a [step](Attempt::step). It receives the task's errors and steps. It can use
-    /// its [`Attempt`] like any other handler, and should run its own work in steps with new names.
+    /// its [`Attempt`] like any other handler, but can't reuse the names of the main handler's steps.
     ///
     /// ```
     /// # use atomix_collections::DistributedTaskQueue;
