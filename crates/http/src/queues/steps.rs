@@ -105,8 +105,8 @@ struct StepOutput {
 /// work would run again and again.
 #[utoipa::path(post, path = "/v1/tasks/begin-step/{*path}", tag = "tasks", params(At, Begin, StepKey), responses(
     (status = 200, description = "What to do next", body = StepState),
-    (status = 409, description = "The attempt is over or has already begun this step, or the task has \
-        reached a limit"),
+    (status = 409, description = "The attempt is over or has already begun this step, the task has \
+        reached a limit, or an undo attempt used the name of a main handler's step"),
 ))]
 async fn begin_task_step(
     caller: Caller,

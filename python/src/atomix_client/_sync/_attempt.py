@@ -138,7 +138,8 @@ class Attempt(Guard, Generic[V]):
             Dead: The output can't be encoded or stored, or the task has too many steps. Let this error fail
                 the task, because a retry would only repeat the work.
             Lost: You no longer own the task.
-            NotDone: This attempt has already used `name`, or the cluster doesn't support steps yet.
+            NotDone: This attempt has already used `name`, an undo handler used the name of a main handler's
+                step, or the cluster doesn't support steps yet.
             Undecodable: The stored output doesn't fit `type`. The work doesn't run again.
         """
         return _steps.run(self, name, work, codec_of(type))

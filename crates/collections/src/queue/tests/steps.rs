@@ -381,8 +381,8 @@ fn the_bytes_of_steps_never_change() {
     ];
     assert_eq!(postcard::to_allocvec(&commands).unwrap(), expected);
     let begun = [Begun::Run { key: name() }, Begun::Stored(value), Begun::Sleeping { ms: 4 }, Begun::Slept];
-    let replies = (begun, StepRefusal::Lost, StepRefusal::ProgressTooLarge);
-    assert_eq!(postcard::to_allocvec(&replies).unwrap(), [0, 1, b's', 1, 1, 3, 2, 4, 3, 0, 8]);
+    let replies = (begun, StepRefusal::Lost, StepRefusal::OtherHandler);
+    assert_eq!(postcard::to_allocvec(&replies).unwrap(), [0, 1, b's', 1, 1, 3, 2, 4, 3, 0, 9]);
     assert_eq!(KeySeed([0; 16]).key_of("s"), "54597a91f0a3348a8057a14068392e64");
     let (loopback, _task) = with_everything();
     assert_eq!(

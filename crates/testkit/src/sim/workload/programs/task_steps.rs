@@ -1,7 +1,7 @@
 //! A workload for the results, steps and undoing of tasks. It uses a queue of its own, which has no other worker.
 
 use atomix_collections::queue::op::{
-    AbortWithin, AddKept, Adjust, BeginStep, Begun, CancelGroup, ClaimWith, Complete, DiscardWithin, Extras,
+    AbortWithin, AddKept, Adjust, BeginStep, CancelGroup, ClaimWith, Complete, DiscardWithin, Extras,
     FinishStep, Follow, Given, History, ImportId, ImportOnceWith, ImportResults, ImportWith, Leave,
     ListGroups, NewTask, Outcome, Policies, Policy, Reader, Selector, SetProgress, SetUndoHandler, SkipUndo,
     StepRefusal, StepState, Ticket,
@@ -82,7 +82,7 @@ async fn undo(queue: &Handle<Queue>, (request, Ticket { id, token, .. }): (Seque
     let begun = queue.command(&begin(ticket.token)).await?.1;
     let history = queue.query(&History { task: id }, Consistency::Linearizable).await?.1;
     let steps = [("s".into(), StepState::Stored(OUTPUT))];
-    let is_right = begun == Ok(Begun::Stored(OUTPUT))
+    let is_right = begun == Err(StepRefusal::OtherHandler)
         && history
             .as_ref()
             .is_some_and(|it| it.outcome == Some(Outcome::Removed) && it.worklog.steps == steps);
