@@ -65,10 +65,12 @@ def test_a_worker_stops_its_handler_and_goes_on_after_a_lost_session(
     driver = launch(session_timeout=SHORT)
     driver.start("work", concurrency=2)
     handler = driver.scope("task", attempt=1).start("await_loss")
-    with network.outage():
-        assert handler.outcome() == "stopped"
-        until(lambda: not observer.in_hand())
-    again = driver.scope("task", attempt=2)
+    # The late response to the first attempt's release must not affect the new session's task.
+    with network.delaying("tasks/release"):
+        with network.outage():
+            assert handler.outcome() == "stopped"
+            until(lambda: not observer.in_hand())
+        again = driver.scope("task", attempt=2)
     again.call("add")
     again.finish()
     until(observer.has_no_tasks)

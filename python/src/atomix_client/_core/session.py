@@ -301,13 +301,15 @@ class Session:
                 self.give_back(stray)
 
     def _end(self, cause: str, reason: str | None = "session_ended") -> None:
-        was_open, self.is_ended = not self.is_ended, True
+        # A request that was waiting here may since have got its grant in another session.
+        if self.is_ended:
+            return
+        self.is_ended = True
         self.listener.stop()
         for holding in self.held():
             if holding.grant:
                 holding.lose(cause, reason=reason)
-                if was_open:
-                    self._survivals.note(holding)
+                self._survivals.note(holding)
 
     async def close(self) -> None:
         """Closes the session, which releases its grants. If the request fails, the session will expire."""
