@@ -143,7 +143,7 @@ def test_an_unfinished_task_is_undone(launch: Launch, observer: Observer, outcom
     retry = driver.scope("undo", steps=steps)
     history = observer.tasks.history(task.id)
     assert history and list(history.undo_steps) == ["refund"] and history.output("refund") == "refunded"
-    # The stored output of the charge must not pass for that of a refund with the same name.
+    # Reusing a main step's name must fail. Otherwise, the handler would get its output and skip the work.
     assert retry.start("step", name="charge").outcome() == "stopped"
     driver.scope("undo", steps=steps).finish()
     until(lambda: observer.tasks.discard(task.id) or not observer.tasks.get(task.id))

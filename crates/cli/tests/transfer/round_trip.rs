@@ -219,11 +219,11 @@ async fn every_kind_keeps_its_content() {
         {
             assert!(export.contains(&format!(r#""{field}":"#)), "seed {seed}: no {field} in {export}");
         }
-        // An imported task gets a new ID, so nothing would ever update the result under its old one.
+        // Only the undone task's result has an undo status. An import gives tasks new IDs, so nothing would update
+        // an unfinished one.
         let lines = export.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
-        for result in lines.filter(|line| line["type"] == "result" && !line["undo"].is_null()) {
-            assert_eq!(result["undo"]["done"], true, "seed {seed}: {result}");
-        }
+        let results = lines.filter(|line| line["type"] == "result" && !line["undo"].is_null());
+        assert_eq!(Vec::from_iter(results.map(|line| line["undo"]["done"].clone())), [true], "seed {seed}");
         first.out("backup backup").await;
         assert_eq!(content(&first.out(&format!("export {folder}/ --from backup")).await), content(&export));
 

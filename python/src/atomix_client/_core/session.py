@@ -301,7 +301,7 @@ class Session:
                 self.give_back(stray)
 
     def _end(self, cause: str, reason: str | None = "session_ended") -> None:
-        # A request that was waiting here may since have got its grant in another session.
+        # End only once, because a request that was waiting here may now hold a grant in another session.
         if self.is_ended:
             return
         self.is_ended = True
